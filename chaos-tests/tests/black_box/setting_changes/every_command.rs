@@ -1,7 +1,7 @@
 //! Every `set` keeps the options that it omits, prints `old -> new`, and undoes no change of a concurrent one.
 
 use super::changes;
-use crate::operator_cli::{CommandOutput, portolan};
+use crate::operator_cli::{CommandOutput, portolan, program, run};
 use crate::scanning::fixtures::{database, java_database, push};
 use portolan_signing_fixtures::{CosignKey, SigstoreInstance};
 use portolan_test_kit::Result;
@@ -270,6 +270,23 @@ async fn no_command_leaves_a_protection_off_by_accident() -> Result<()> {
         let output = scene.output(line).await?;
         let said = output.stdout + &output.stderr;
         assert!(output.code == Some(code) && said.contains(text), "{line}: {:?} {said}", output.code);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_cannot_see_the_gates_of_a_cache_writes_no_fallback() -> Result<()> {
+    let cluster = Cluster::start(Options { regions: vec!["eu"], access: true, ..Options::patient() }).await?;
+    let server = cluster.nodes()[0].registry.as_str();
+
+    for (prefix, falls_back) in [("hub", true), ("team", false)] {
+        let secret = cluster.add_robot(0, prefix, prefix, "reader").await?;
+        let mut command = program(&["client-config", "podman", "--mirror", "docker.io=hub", "--server", server]);
+        command.env("PORTOLAN_USER", prefix).env("PORTOLAN_PASSWORD", secret);
+
+        let script = run(command).await?.success_output()?;
+
+        assert_eq!(script.contains("location = \"docker.io\""), falls_back, "{prefix}: {script}");
     }
     Ok(())
 }

@@ -93,6 +93,7 @@ fn missing_option(wanted: &ProviderSettings) -> Option<&'static str> {
         }
         ProviderSettings::Ldap(own) if own.url.is_empty() => Some("--ldap"),
         ProviderSettings::Ldap(own) if own.users.base.is_empty() => Some("--users"),
+        ProviderSettings::Ldap(own) if own.bind_dn.is_none() && own.bind_password.is_some() => Some("--bind-dn"),
         _ => None,
     }
 }
@@ -215,6 +216,7 @@ mod tests {
             (&[][..], "--oidc or --ldap"),
             (&["--ldap", "ldaps://dc"], "--users"),
             (&["--users", "dc=corp"], "--ldap"),
+            (&["--ldap", "ldaps://dc", "--users", "dc=corp", "--bind-password-file", "/dev/null"], "--bind-dn"),
             (&["--oidc", "https://id", "--client-secret-file", "/dev/null"], "--client-id"),
             (&["--oidc", "https://id", "--require", "hd=example.org"], "--client-id"),
         ] {

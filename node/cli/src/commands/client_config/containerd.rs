@@ -27,7 +27,7 @@ pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
             without_fallback: format!("{NO_FALLBACK}{server}{entries}"),
         };
         if let Some(hosts) = own.last_mut() {
-            hosts.add(entry, cache.falls_back);
+            hosts.add(entry, cache);
         }
         files.extend(own);
     }

@@ -22,7 +22,7 @@ pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     let path = format!("containers/registries.conf.d/portolan-{name}.conf");
     let mut file = ToolFile::new(path, registries(registry), false);
     for cache in &registry.caches {
-        file.add(cache_entry(registry, cache), cache.falls_back);
+        file.add(cache_entry(registry, cache), cache);
     }
     if registry.falls_back != Some(true) {
         file.mirrored = Some(registry.caches.iter().map(|cache| cache.host.clone()).collect());

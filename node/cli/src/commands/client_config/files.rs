@@ -1,5 +1,6 @@
 //! Configuration files of container tools: a script that writes them, or the files themselves.
 
+use super::mirrors::MirroredRegistry;
 use portolan_process::error::CommandError;
 use std::fmt::Write;
 use std::io;
@@ -46,9 +47,14 @@ impl ToolFile {
         Self { path, content, open_entries: Vec::new(), mirrored: None, mode }
     }
 
-    /// Adds the settings for a mirrored registry. Without `falls_back`, the old file selects their form.
-    pub(super) fn add(&mut self, entry: FallbackEntry, falls_back: Option<bool>) {
-        match falls_back {
+    /// Adds the settings for a mirrored registry. Unless that has a decision, the old file selects their form.
+    pub(super) fn add(&mut self, mut entry: FallbackEntry, cache: &MirroredRegistry) {
+        // Without the marker, one failed request does not end the fallback for good.
+        if cache.are_gates_unknown {
+            entry.with_fallback = entry.without_fallback.replace(NO_FALLBACK, "");
+        }
+
+        match cache.falls_back {
             Some(true) => self.content.push_str(&entry.with_fallback),
             Some(false) => self.content.push_str(&entry.without_fallback),
             None => self.open_entries.push(entry),

@@ -63,6 +63,8 @@ pub(super) struct MirroredRegistry {
     /// Whether a pull turns to that registry if the cluster refuses it or does not answer. `None`: it does, unless the
     /// old file has ruled that out.
     pub(super) falls_back: Option<bool>,
+    /// Whether the command could not read the gates of the cache. Pulls then have no fallback until the next run.
+    pub(super) are_gates_unknown: bool,
 }
 
 impl ClientRegistry {

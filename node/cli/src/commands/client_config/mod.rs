@@ -15,12 +15,13 @@ mod trust;
 use super::cluster::failover::FailoverClient;
 use super::terminal::print_line;
 use crate::cli::{ClientConfigArgs, ContainerTool};
-use crate::client::NodeClient;
+use crate::client::{ClientError, NodeClient};
 use crate::known_servers::KnownServers;
 use files::{ToolConfig, script, write_changed};
 use kubernetes::{RegionMachines, manifest};
 use mirrors::{ClientRegistry, MirroredRegistry, RegistryAddress, regions, select};
 use portolan_api::endpoints::gates::LIST_GATES;
+use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_config::own_address::is_loopback;
 use portolan_config::own_node::authorities_of;
@@ -150,9 +151,7 @@ impl<'a> RegistrySource<'a> {
         let mirrors = self.mirrors().await?;
         let mut registry = self.registry(mirrors)?;
         for cache in registry.caches.iter_mut().filter(|cache| cache.falls_back.is_none()) {
-            if self.is_gated(cache).await? {
-                cache.falls_back = Some(false);
-            }
+            self.follow_gates(cache).await?;
         }
 
         if !self.has_warned {
@@ -164,24 +163,28 @@ impl<'a> RegistrySource<'a> {
         Ok(registry)
     }
 
-    /// Whether a gate may refuse pulls through a cache, which a fallback would then get from the original registry.
-    async fn is_gated(&self, MirroredRegistry { host, prefix, .. }: &MirroredRegistry) -> Result<bool, CommandError> {
-        let refuses_pulls = |gate: &GateReport| {
-            !gate.rehearse
-                && gate.caches.as_ref().is_some_and(|mode| !matches!(mode, OpenEnum::Known(CacheMode::Moves)))
-        };
-        let reason = match self.client.current().call(&LIST_GATES, &[("prefix", prefix)]).await {
-            Ok(listed) if listed.data.gates.iter().any(refuses_pulls) => format!("a gate checks all pulls of {prefix}"),
-            Ok(_) => return Ok(false),
+    /// Rules out the fallback of a cache whose gate refuses pulls, or whose gates are unknown.
+    async fn follow_gates(&self, cache: &mut MirroredRegistry) -> Result<(), CommandError> {
+        let gated = is_gated(self.client.current(), &cache.prefix).await;
+        let reason = match gated {
+            Ok(false) => return Ok(()),
+            Ok(true) => {
+                cache.falls_back = Some(false);
+                format!("a gate checks all pulls of {}", cache.prefix)
+            }
             // The next update asks again.
             Err(error) if error.is_temporary() && self.args.every.is_some() => return Err(error.into()),
-            Err(error) => format!("the gates of {prefix} are unknown ({})", error.reason()),
+            Err(error) => {
+                cache.are_gates_unknown = true;
+                format!("the gates of {} are unknown ({})", cache.prefix, error.reason())
+            }
         };
 
         if !self.has_warned {
+            let host = &cache.host;
             eprintln!("note: containerd and podman get no fallback to {host}, because {reason}; --fallback adds it");
         }
-        Ok(true)
+        Ok(())
     }
 
     async fn mirrors(&mut self) -> Result<Vec<RegistryAddress>, CommandError> {
@@ -198,8 +201,12 @@ impl<'a> RegistrySource<'a> {
         let ca = self.ca.map(read_authorities).transpose()?.or_else(|| self.remembered_ca.map(str::to_owned));
 
         let falls_back = (self.args.fallback || self.args.no_fallback).then_some(self.args.fallback);
-        let caches =
-            self.args.mirror.iter().cloned().map(|(host, prefix)| MirroredRegistry { host, prefix, falls_back });
+        let caches = self.args.mirror.iter().cloned().map(|(host, prefix)| MirroredRegistry {
+            host,
+            prefix,
+            falls_back,
+            are_gates_unknown: false,
+        });
         Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone(), caches: caches.collect(), falls_back })
     }
 
@@ -240,6 +247,23 @@ impl<'a> RegistrySource<'a> {
         let machines: Result<Vec<_>, _> = regions.into_iter().map(machines).collect();
         let text = manifest(&self.registry(Vec::new())?, &machines.map_err(CommandError::Usage)?, &self.args.image);
         Ok(print_line(text.trim_end())?)
+    }
+}
+
+/// Whether a gate may refuse pulls through a cache, which a fallback would then get from the original registry.
+async fn is_gated(client: &NodeClient, prefix: &str) -> Result<bool, ClientError> {
+    let refuses_pulls = |gate: &GateReport| {
+        !gate.rehearse && gate.caches.as_ref().is_some_and(|mode| !matches!(mode, OpenEnum::Known(CacheMode::Moves)))
+    };
+    let listed = client.call(&LIST_GATES, &[("prefix", prefix)]).await?;
+    if listed.data.gates.iter().any(refuses_pulls) {
+        return Ok(true);
+    }
+
+    // The list silently omits the gates of repositories that the client may not read. This request is refused instead.
+    match client.call(&READ_LIFECYCLE, &[("prefix", prefix)]).await {
+        Err(error) if error.is_denial() => Err(error),
+        _ => Ok(false),
     }
 }
 

@@ -106,7 +106,7 @@ location = "10.0.1.10:5000"
 }
 
 fn cache(host: &str, falls_back: Option<bool>) -> MirroredRegistry {
-    MirroredRegistry { host: host.to_owned(), prefix: "hub".to_owned(), falls_back }
+    MirroredRegistry { host: host.to_owned(), prefix: "hub".to_owned(), falls_back, are_gates_unknown: false }
 }
 
 #[test]
@@ -142,6 +142,20 @@ fn a_later_run_restores_a_fallback_only_with_the_option() {
 
         assert!(write(vec![cache("docker.io", Some(true))], Some(true)));
         assert_eq!(counts(), [0, 0, 0], "{is_script}");
+    }
+}
+
+#[test]
+fn unknown_gates_end_the_fallback_only_until_the_next_run() {
+    let folder = tempfile::tempdir().unwrap();
+    for are_gates_unknown in [true, false] {
+        let caches = vec![MirroredRegistry { are_gates_unknown, ..cache("docker.io", None) }];
+        let configs = configs(ContainerTool::Containerd, &ClientRegistry { caches, ..registry() });
+
+        write_changed(folder.path(), "containerd/certs.d/", &configs).unwrap();
+
+        let hosts = std::fs::read_to_string(folder.path().join("docker.io/hosts.toml")).unwrap();
+        assert_eq!(hosts.parse::<toml::Table>().unwrap().contains_key("server"), are_gates_unknown, "{hosts}");
     }
 }
 
