@@ -129,7 +129,8 @@ pub struct UpstreamImportArgs {
     /// a host [default: all repositories in the catalog of the upstream]
     #[arg(long, value_name = "FILE")]
     pub(crate) from: Option<PathBuf>,
-    /// Repeat the import at this interval; later commands keep its interval and its list, unless you give --replace
+    /// Repeat the import at this interval. For a cache, later commands keep the interval and the list, unless you give
+    /// --replace
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) every: Option<Duration>,
     /// Show the progress until the import has finished; exit with 1 if an image could not be imported
