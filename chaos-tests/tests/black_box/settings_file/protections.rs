@@ -79,6 +79,22 @@ async fn pruning_removes_only_the_overrides_that_weaken_the_file() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_replaces_values_that_only_the_api_accepts() -> Result<()> {
+    let managed = ManagedCluster::start().await?;
+    managed.save("file", "version = 1\nprefixes.team.quota = '1GB'")?;
+
+    for (quota_bytes, restore_ms) in [(0, 0), (1, 1), (1_001, 1_500)] {
+        let settings = serde_json::json!({ "quota_bytes": quota_bytes, "restore_ms": restore_ms });
+        let answer = managed.cluster.request(0, reqwest::Method::PUT, "lifecycle?prefix=team", Some(&settings)).await?;
+        assert_eq!(answer.0, 200);
+
+        managed.run("settings apply file").await?;
+        managed.run("settings diff file").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_export_is_refused_by_another_cluster() -> Result<()> {
     let (staging, production) = tokio::try_join!(ManagedCluster::start(), ManagedCluster::start())?;
     production.run("repo set prod --immutable v*").await?;

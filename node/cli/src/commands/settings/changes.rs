@@ -4,6 +4,7 @@ use super::comparison::with_defaults;
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::keys::{KeyForm, SettingKey};
 use super::live::LiveSettings;
+use super::overrides::WeakeningOverride;
 use super::plan::{SettingsPlan, own_values};
 use crate::commands::terminal::print_line;
 use portolan_oci::Digest;
@@ -64,14 +65,19 @@ impl PlannedChanges {
     fn add_overrides(&mut self, plan: &SettingsPlan) {
         for (name, keys) in &plan.overrides {
             let own = self.0.entry(name.clone()).or_default();
-            for (key, value) in keys {
+            for WeakeningOverride { key, value, replacement } in keys {
                 let path = format!("{name}.{key}");
                 own.retain(|change| change.path != path);
 
-                let stays = plan.target.get(name).is_some_and(|entry| entry.has(key));
-                let note = Some(if stays { OVERRIDE_STAYS } else { OVERRIDE_ENDS });
-                let from = Some(value.clone());
-                own.push(PlannedChange { action: PlannedAction::Remove, path, from, to: None, done: false, note });
+                let stays = plan.target.get(name).and_then(|entry| entry.values.get(*key)) == Some(value);
+                own.push(PlannedChange {
+                    action: if replacement.is_some() { PlannedAction::Update } else { PlannedAction::Remove },
+                    path,
+                    from: Some(value.clone()),
+                    to: replacement.clone(),
+                    done: false,
+                    note: Some(if stays { OVERRIDE_STAYS } else { OVERRIDE_ENDS }),
+                });
             }
         }
     }

@@ -73,7 +73,10 @@ impl SettingsPlan {
         for (name, keys) in overrides.iter().filter(|_| prunes) {
             let old = current.entry(name.clone()).or_insert_with(|| live.entries[name].clone());
             let new = wanted.entry(name.clone()).or_insert_with(|| old.clone());
-            new.values.retain(|key, _| keys.iter().all(|(overriding, _)| overriding != key));
+            for one in keys {
+                new.values.remove(one.key);
+                new.values.extend(one.replacement.clone().map(|value| (one.key, value)));
+            }
         }
 
         target.extend(wanted.clone());

@@ -435,6 +435,21 @@ fn an_override_that_weakens_a_key_of_the_file_is_a_difference() {
 }
 
 #[test]
+fn pruning_an_override_spares_the_keep_rules_of_the_team() {
+    let stated = "delegated = ['shop']\nprefixes.''.retention = ['expire * older 90d', 'keep v* always']\n";
+    let live = format!("{stated}prefixes.shop.retention = ['expire * older 1d', 'keep prod-* always']");
+    assert_eq!(
+        pruned(&live, stated),
+        "~ prefixes.shop.retention: expire * older 1d; keep prod-* always -> expire * older 90d; keep v* always; keep \
+         prod-* always (it weakens a key of the file)\n"
+    );
+
+    let after = SettingsPlan::new(&file(stated), &cluster(&live), true).target;
+    let live = LiveSettings { entries: after, ..LiveSettings::default() };
+    assert!(PlannedChanges::of(&SettingsPlan::new(&file(stated), &live, true)).is_empty());
+}
+
+#[test]
 fn an_override_is_also_found_on_a_prefix_that_the_file_names() {
     let stated = "prefixes.''.restore = '30d'\nprefixes.shop.quota = '5GB'\n";
     let live = format!("{stated}prefixes.shop.restore = '1d'");
