@@ -55,7 +55,7 @@
 //! | 5 | pushes into other registries: [`crate::downstream`] |
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 //! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
-//! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`] |
+//! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`], [`EXPIRED_ROLES`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
 //! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |
 //! | 6 | conditional changes of policies: [`crate::command::Command::ReplacePolicy`] |
@@ -188,6 +188,9 @@ pub const CONFIGURED_ACCESS: u32 = 6;
 
 /// Introduces the record of the secret that an account had last, whose limits a rotation keeps.
 pub const REVOKED_SECRETS: u32 = 6;
+
+/// Introduces expired roles that are kept until a limit needs their room.
+pub const EXPIRED_ROLES: u32 = 6;
 
 /// Introduces the record of the quarantines and purges that a site keeps although its hub has lost them.
 pub const LOST_ORDERS: u32 = 6;

@@ -120,6 +120,11 @@ async fn a_temporary_maintainer_gives_nothing_that_outlasts_their_role() {
     let end = granted_end(&admin, &role("eve", "maintainer", json!({"ttl_ms": HOUR_MS}))).await;
     admin.change("POST", "robots", &json!({"name": "deploy", "home": "shop"})).await;
     admin.change("PUT", "roles", &role("deploy", "writer", json!({}))).await;
+    for (robot, name) in [("settings", "maintainer"), ("former", "reader")] {
+        admin.change("POST", "robots", &json!({"name": robot, "home": "shop"})).await;
+        admin.change("PUT", "roles", &role(robot, name, json!({}))).await;
+    }
+    admin.change("PUT", "robots/former", &json!({"enabled": false})).await;
 
     let identities = json!({"identities": [{"provider": "github", "claims": {"sub": "eve"}}]});
     for (method, target, body) in [
@@ -129,6 +134,9 @@ async fn a_temporary_maintainer_gives_nothing_that_outlasts_their_role() {
         ("PUT", "roles", role("signed-in", "reader", json!({"ends_at": "2200-01-01T00:00:00Z"}))),
         ("POST", "robots", json!({"name": "own", "home": "shop", "secret": {"ttl_ms": null}})),
         ("POST", "secrets", json!({"principal": "deploy", "ttl_ms": 2 * HOUR_MS})),
+        ("POST", "secrets", json!({"principal": "deploy", "overlap_ms": 0})),
+        ("POST", "secrets", json!({"principal": "settings", "ttl_ms": 60_000})),
+        ("PUT", "robots/former", json!({"enabled": true})),
         ("PUT", "robots/deploy", identities),
     ] {
         assert_outlasts(&eve, method, target, &body).await;
@@ -143,7 +151,8 @@ async fn a_temporary_maintainer_gives_nothing_that_outlasts_their_role() {
     for (target, body) in [
         ("robots", json!({"name": "own", "home": "shop"})),
         ("secrets", json!({"principal": "deploy"})),
-        ("secrets", json!({"principal": "deploy", "overlap_ms": 0})),
+        ("secrets", json!({"principal": "own", "overlap_ms": 0})),
+        ("secrets", json!({"principal": "deploy", "overlap_ms": 0, "ttl_ms": HOUR_MS * 3 / 4})),
     ] {
         let created = eve.change("POST", target, &body).await;
         assert_eq!(hours(&created["principal"]), Some(1), "{body}");
@@ -172,6 +181,7 @@ async fn a_temporary_admin_cannot_take_the_roles_of_a_group_or_of_another_user()
     assert_outlasts(&eve, "PUT", "groups/leads", &json!({"add_members": ["eve"]})).await;
     assert_outlasts(&eve, "PUT", "groups/former", &json!({"enabled": true})).await;
     assert_outlasts(&eve, "PUT", "users/root", &json!({"password": "a password of eve"})).await;
+    assert_outlasts(&eve, "POST", "secrets", &json!({"principal": "root", "ttl_ms": 60_000})).await;
 
     eve.change("POST", "groups", &json!({"name": "guests"})).await;
     assert!(granted_end(&eve, &role("guests", "reader", json!({}))).await.is_string());

@@ -8,7 +8,7 @@ use crate::family::Family;
 use crate::id::PrincipalId;
 use crate::key::access as key;
 use crate::limits::GRANTS_PER_PRINCIPAL;
-use crate::row::{GrantRow, PrincipalKind};
+use crate::row::{GrantRow, PrincipalKind, Role};
 use crate::view::{View, ViewError};
 
 /// The end of a change that gives no access.
@@ -30,39 +30,44 @@ pub fn given_until_ms(view: &dyn View, author: PrincipalId, change: &AccessChang
         AccessChange::Create { secret: Some(secret), .. } => Ok(end(secret.until_ms)),
         AccessChange::AddSecret { principal: owner, secret, .. } => {
             // Users need no role for their own secrets, which can never do more than the user.
-            let is_own =
-                *owner == author && principal(view, author)?.is_some_and(|row| row.kind == PrincipalKind::User);
-            Ok(if is_own { NOTHING } else { end(secret.until_ms) })
+            if *owner == author && principal(view, author)?.is_some_and(|row| row.kind == PrincipalKind::User) {
+                return Ok(NOTHING);
+            }
+
+            // However soon the secret expires, its holder can grant roles in the name of the owner until then.
+            let granting_ms = last_role_end(view, *owner, |role| role.includes(Role::Maintainer))?;
+            Ok(end(secret.until_ms).max(granting_ms))
         }
         AccessChange::SetPassword { principal: user, password: Some(_) } if *user != author => {
-            let groups = principal(view, *user)?.map(|row| row.groups).unwrap_or_default();
-            last_role_end(view, groups.into_iter().chain([*user]))
+            last_role_end(view, *user, |_| true)
         }
         AccessChange::SetWorkloads { principal: robot, workloads } => {
             let known = principal(view, *robot)?.map(|row| row.workloads).unwrap_or_default();
             let adds_identity = workloads.iter().any(|workload| !known.contains(workload));
-            last_role_end(view, adds_identity.then_some(*robot))
+            if adds_identity { last_role_end(view, *robot, |_| true) } else { Ok(NOTHING) }
         }
         AccessChange::SetMember { group, user, is_member: true } => {
             let joins = principal(view, *user)?.is_some_and(|row| !row.groups.contains(group));
-            last_role_end(view, joins.then_some(*group))
+            if joins { last_role_end(view, *group, |_| true) } else { Ok(NOTHING) }
         }
         AccessChange::SetEnabled { principal: id, is_enabled: true, .. } => {
-            // The author may be a member of the group.
-            let is_disabled_group =
-                principal(view, *id)?.is_some_and(|row| row.kind == PrincipalKind::Group && !row.is_enabled);
-            last_role_end(view, is_disabled_group.then_some(*id))
+            // The author may know an old secret of the account, or be a member of the group.
+            let is_disabled = principal(view, *id)?.is_some_and(|row| !row.is_enabled);
+            if is_disabled { last_role_end(view, *id, |_| true) } else { Ok(NOTHING) }
         }
         _ => Ok(NOTHING),
     }
 }
 
-/// The time at which the last role of these principals expires.
-fn last_role_end(view: &dyn View, holders: impl IntoIterator<Item = PrincipalId>) -> Result<u64, ViewError> {
+/// The time at which the last selected role of a principal and of its groups expires.
+fn last_role_end(view: &dyn View, id: PrincipalId, selects: fn(Role) -> bool) -> Result<u64, ViewError> {
+    let groups = principal(view, id)?.map(|row| row.groups).unwrap_or_default();
+
     let mut last_ms = NOTHING;
-    for holder in holders {
+    for holder in groups.into_iter().chain([id]) {
         for entry in grants(view, Some(holder), None, GRANTS_PER_PRINCIPAL)? {
-            last_ms = entry.row.roles.iter().map(|grant| end(grant.until_ms)).fold(last_ms, u64::max);
+            let selected = entry.row.roles.iter().filter(|grant| selects(grant.role));
+            last_ms = selected.map(|grant| end(grant.until_ms)).fold(last_ms, u64::max);
         }
     }
     Ok(last_ms)

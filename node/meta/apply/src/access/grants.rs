@@ -7,6 +7,7 @@ use portolan_meta::codec::read;
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
+use portolan_meta::level::{EXPIRED_ROLES, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::policy::RepoPrefix;
@@ -23,7 +24,7 @@ pub(super) fn grant(
     if let Some(reason) = grant_refusal(tx.view(), holder, prefix, role)? {
         return refused_access(reason);
     }
-    let held = remove_ended(tx, holder)?;
+    let held = make_room(tx, holder)?;
     let mut roles = roles_on(tx.view(), holder, prefix)?;
     let known = roles.len();
     roles.retain(|known| known.role != role);
@@ -93,6 +94,19 @@ fn put_roles(tx: &mut ApplyTransaction<'_>, holder: PrincipalId, prefix: &RepoPr
     } else {
         tx.put(Family::Sys, key, &GrantRow { roles });
     }
+}
+
+/// Returns the number of roles that a principal has. Expired roles are removed only at a limit, because a repeated grant
+/// would otherwise make them permanent.
+fn make_room(tx: &mut ApplyTransaction<'_>, holder: PrincipalId) -> Result<usize, ViewError> {
+    if level(tx.view())? >= EXPIRED_ROLES && counts(tx.view())?.grants < limits::GRANTS as u64 {
+        let entries = grants(tx.view(), Some(holder), None, limits::GRANTS_PER_PRINCIPAL)?;
+        let stored: usize = entries.iter().map(|entry| entry.row.roles.len()).sum();
+        if stored < limits::GRANTS_PER_PRINCIPAL {
+            return Ok(stored);
+        }
+    }
+    remove_ended(tx, holder)
 }
 
 /// Removes the roles of a principal that have ended, so that they do not count for the limits. Returns how many remain.

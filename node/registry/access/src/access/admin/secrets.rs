@@ -4,7 +4,7 @@ use super::changes::{ChangeRight, KnownPrincipal, invalid};
 use super::lifetimes::ChosenEnd;
 use super::reports::principal_report;
 use super::service::AccessAdmin;
-use crate::access::report::{PrincipalChange, SecretRequest, SecretSettings};
+use crate::access::report::{Lifetime, PrincipalChange, SecretRequest, SecretSettings};
 use portolan_auth::{Identity, Need, SecretRandom, SecretText};
 use portolan_meta::access;
 use portolan_meta::command::{AccessChange, NewSecret};
@@ -32,10 +32,21 @@ impl AccessAdmin {
         self.changes.author(by, &right).await?;
 
         // A secret that replaces others must not work longer, or in more places, only because the request omits that.
-        let replaced = if wanted.overlap_ms.is_some() { self.newest_secret(known.0).await? } else { None };
-        let kept_ms = replaced.as_ref().and_then(|secret| Some(secret.until_ms?.saturating_sub(secret.created_ms)));
-        let networks = wanted.networks.clone().or(replaced.map(|secret| secret.networks));
-        let ChosenEnd { until_ms, warning } = self.changes.choose_end(by, &right, wanted.ttl_ms, kept_ms).await?;
+        let replaced = if wanted.overlap_ms.is_some() { self.replaced_secrets(known.0).await? } else { Vec::new() };
+        let newest = replaced.last();
+        let kept_ms = newest.and_then(|secret| Some(secret.until_ms?.saturating_sub(secret.created_ms)));
+        let networks = wanted.networks.clone().or_else(|| newest.map(|secret| secret.networks.clone()));
+
+        // If a shortened secret replaced a lasting one, its program would fail when the role of the client expires. So
+        // the lifetime stays whole, and the change is refused if that is too long.
+        let own_end_ms = self.changes.own_end_ms(by, &right).await?;
+        let outlasts_role =
+            own_end_ms.is_some_and(|end_ms| replaced.iter().any(|secret| access::lasts(secret.until_ms, end_ms)));
+        let lifetime = match wanted.ttl_ms {
+            Lifetime::Omitted if outlasts_role => Lifetime::from(kept_ms),
+            given => given,
+        };
+        let ChosenEnd { until_ms, warning } = self.changes.choose_end(by, &right, lifetime, kept_ms).await?;
 
         let now_ms = self.changes.control.rows().now_ms();
         let others_until_ms = wanted.overlap_ms.map(|overlap_ms| now_ms.saturating_add(overlap_ms));
@@ -53,12 +64,17 @@ impl AccessAdmin {
         }
     }
 
-    /// The secret that a rotation replaces, even if it is revoked. This node may not have applied it yet.
-    async fn newest_secret(&self, owner: PrincipalId) -> Result<Option<SecretRow>, RegistryError> {
+    /// The secrets that a rotation replaces, oldest first, or else the last revoked one. This node may not have applied
+    /// them yet.
+    async fn replaced_secrets(&self, owner: PrincipalId) -> Result<Vec<SecretRow>, RegistryError> {
         let state = self.reader.linearizable().await?;
-        let current = state.read(|view| access::principal(view, owner))?.and_then(|mut row| row.secrets.pop());
+        let current = state.read(|view| access::principal(view, owner))?.map(|row| row.secrets).unwrap_or_default();
+        if !current.is_empty() {
+            return Ok(current);
+        }
+
         let revoked = state.read(|view| access::revoked_secret(view, owner))?;
-        Ok(current.or(revoked.filter(|secret| secret.label != SecretSettings::UNUSED)))
+        Ok(Vec::from_iter(revoked.filter(|secret| secret.label != SecretSettings::UNUSED)))
     }
 
     /// Revokes one secret or all, of the client itself without `principal`. Works without a leader too: then this node
