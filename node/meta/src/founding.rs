@@ -26,9 +26,6 @@ use portolan_oci::Digest;
 /// used again for something else.
 pub const INDEX_GAP: u64 = 1 << 24;
 
-/// Key of the ids that the cluster had before its restores, in `sys`.
-const FORMER_IDS: &[u8] = b"meta.former_ids";
-
 /// Column families that describe only the nodes of a cluster. A restored state begins without their rows.
 pub const NODE_FAMILIES: [Family; 6] =
     [Family::Nodes, Family::Stores, Family::Loc, Family::LocByStore, Family::Reclaim, Family::Dedupe];
@@ -121,11 +118,6 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
     if level(view)? >= crate::level::SITES {
         changes.put(Family::Sys, crate::site::LINEAGE.to_vec(), encode(&crate::site::lineage(view)?));
     }
-
-    let mut former = former_ids(view)?;
-    former.extend(query::cluster(view)?.map(|row| row.cluster_id));
-    changes.put(Family::Sys, FORMER_IDS.to_vec(), encode(&former));
-
     let row = ClusterRow { cluster_id: cluster_id.to_owned(), epoch: 0 };
     changes.put(Family::Sys, key::CLUSTER.to_vec(), encode(&row));
     announce(&mut changes)?;
@@ -137,18 +129,6 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
         changes.put(Family::Sys, webhook::settings_key(&row.name), encode(&WebhookRow { paused, ..row }));
     }
     Ok(changes.into_writes())
-}
-
-/// Returns the ids of the clusters from whose backups this one descends, oldest first.
-///
-/// # Errors
-/// See [`recovered`].
-pub fn former_ids(view: &dyn View) -> Result<Vec<String>, ViewError> {
-    match read(view, Family::Sys, FORMER_IDS)? {
-        Some(ids) => Ok(ids),
-        // A restore by version 0.4 or 0.5 has recorded only the first id.
-        None => Ok(Vec::from_iter(read::<String>(view, Family::Sys, crate::site::LINEAGE)?)),
-    }
 }
 
 /// Returns the record of the time since an old backup. Below level 5, no apply would write it, and the retention rules

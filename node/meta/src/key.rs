@@ -4,7 +4,6 @@
 //! family            key                                              value
 //! sys               "meta.clock"                                     u64
 //!                   "meta.cluster"                                   ClusterRow
-//!                   "meta.former_ids"                                list of cluster ids
 //!                   "meta.bandwidth"                                 BandwidthRow
 //!                   "meta.level"                                     u32, MessagePack
 //!                   "meta.start" node:8                              StartRow

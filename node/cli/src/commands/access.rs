@@ -160,7 +160,6 @@ mod tests {
             let access = AccessReport {
                 mode: mode.into(),
                 cluster_id: "c".to_owned(),
-                restored_from: Vec::new(),
                 node: "eu-1".to_owned(),
                 node_id: 1,
                 cut_off_limit_ms,

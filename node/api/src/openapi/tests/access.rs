@@ -24,7 +24,6 @@ fn access(full: bool) -> AccessReport {
     AccessReport {
         mode: AccessMode::Enforce.into(),
         cluster_id: "c".to_owned(),
-        restored_from: vec!["b".to_owned()],
         node: "eu-1".to_owned(),
         node_id: 1,
         cut_off_limit_ms: full.then_some(1),

@@ -6,7 +6,7 @@ use super::world::{World, boot, digest, image, repo};
 use portolan_meta::codec::read;
 use portolan_meta::command::{Command, JoinCommand, MaintenanceCommand, RecoveryCommand};
 use portolan_meta::family::Family;
-use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, former_ids, recovered, restored, restored_copies};
+use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies};
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::key;
 use portolan_meta::keyring::sealed_key;
@@ -37,17 +37,6 @@ fn restore(archived: &MemoryState) -> MemoryState {
     let copies: Vec<(Digest, FileId)> = blobs.zip((1..).map(FileId)).collect();
     state.write(&restored_copies(&state, StoreId(1), &copies).unwrap());
     state
-}
-
-#[test]
-fn each_restore_adds_the_earlier_id_of_the_cluster() {
-    let mut state = World::ready().state;
-    assert_eq!(former_ids(&state).unwrap(), [""; 0]);
-
-    for id in ["second", "third"] {
-        state.write(&restored(&state, id).unwrap());
-    }
-    assert_eq!(former_ids(&state).unwrap(), ["test", "second"]);
 }
 
 fn count(state: &MemoryState, family: Family) -> usize {

@@ -22,9 +22,6 @@ pub struct AccessReport {
     pub mode: OpenEnum<AccessMode>,
     /// Id of the cluster.
     pub cluster_id: String,
-    /// Ids of the clusters from whose backups this one descends, oldest first. A restore gives a cluster a new id.
-    #[serde(default)]
-    pub restored_from: Vec<String>,
     /// Name of the node that responds.
     pub node: String,
     /// Id of the node that responds.

@@ -8,7 +8,6 @@ use crate::access::report::{AccessChanged, AccessReport, AccessSettings};
 use portolan_auth::Identity;
 use portolan_meta::access;
 use portolan_meta::command::AccessChange;
-use portolan_meta::founding::former_ids;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::RegistryError;
@@ -53,7 +52,6 @@ impl AccessAdmin {
         Ok(AccessReport {
             mode: settings.mode.into(),
             cluster_id: control.cluster_id().to_owned(),
-            restored_from: self.reader.local().read(former_ids)?,
             node: node.to_owned(),
             node_id: id.0,
             cut_off_limit_ms: settings.cut_off_limit_ms,
