@@ -34,6 +34,11 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(2);
 #[error("these nodes may not have checked their copies yet: {}", .0.join(", "))]
 struct UncheckedNodes(Vec<String>);
 
+/// The node does not know yet whether each damaged blob has another copy.
+#[derive(Debug, thiserror::Error)]
+#[error("the scrub has found damage, and the node has not counted the remaining copies yet; run `portolan rpo` later")]
+struct UncountedLosses;
+
 /// The scrub of all nodes.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 struct ScrubOverview {
@@ -56,7 +61,11 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
     let overview = wait(&nodes(&client).await?, &requested, args.query.json).await?;
     print(&overview, args.query.json)?;
 
-    require_copies(&losses(&client, &overview).await?)?;
+    let losses = losses(&client, &overview).await?;
+    require_copies(&losses)?;
+    if losses.incomplete && overview.has_damage() {
+        return Err(CommandError::Recovery(Box::new(UncountedLosses)));
+    }
     if overview.unknown.is_empty() {
         Ok(())
     } else {
@@ -66,12 +75,11 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
 
 /// Reads which blobs have no copy left. A node counts a blob as lost a moment after the removal of its last copy.
 async fn losses(client: &NodeClient, overview: &ScrubOverview) -> Result<RpoReport, ClientError> {
-    let has_damage = overview.nodes.iter().any(|node| node.damaged > 0);
     let began = Instant::now();
     loop {
         let report = client.call(&READ_RPO, &[]).await?.data;
         let limit = if report.incomplete { SILENT_AFTER } else { COUNTED_WITHIN };
-        if !has_damage || began.elapsed() >= limit {
+        if !overview.has_damage() || began.elapsed() >= limit {
             return Ok(report);
         }
         sleep(UPDATE_INTERVAL).await;
@@ -109,6 +117,10 @@ fn is_done(node: &ScrubReport, requested: &ScrubReport) -> bool {
 }
 
 impl ScrubOverview {
+    fn has_damage(&self) -> bool {
+        self.nodes.iter().any(|node| node.damaged > 0)
+    }
+
     async fn read(nodes: &[MemberClient]) -> Result<Self, ClientError> {
         let requests = nodes.iter().map(|node| node.read(&READ_SCRUB, &[]));
         let mut overview = Self::default();
