@@ -125,7 +125,7 @@ fn warning_about_clients(node: &NewNodeArgs) -> Option<&'static str> {
         None if node.https => Some(
             "the restored cluster has a new CA, so clients, load balancers and sites that trust the old CA refuse its \
              HTTPS certificate; run `portolan client-config` again for clients, and `portolan upstream set PREFIX \
-             --merge --ca-file FILE` at each site. If the old cluster had your intermediate CA, \
+             --ca-file FILE` at each site. If the old cluster had your intermediate CA, \
              run `portolan cluster trust rotate --yes --ca-cert FILE --ca-key FILE` instead",
         ),
         None => Some(
@@ -174,7 +174,7 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     if data.sites > 0 {
         text.push_str(&format!(
             "\n\nthe old cluster was the hub of {}; if its address or its CA is new, run this at each site:\n  \
-             portolan upstream set PREFIX --merge --url URL --ca-file FILE",
+             portolan upstream set PREFIX --url URL --ca-file FILE",
             counted(data.sites as u64, "site")
         ));
     }

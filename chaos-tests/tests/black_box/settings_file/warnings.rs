@@ -55,6 +55,7 @@ impl Section<'_> {
                 ("mode", mode) => words.insert(1, mode.to_owned()),
                 ("disabled", "true") => words.push("--disable".to_owned()),
                 ("disabled", _) => words.push("--enable".to_owned()),
+                ("ignore_never_outside", "false") => words.push("--respect-never-outside".to_owned()),
                 (_, "true") => words.push(option),
                 _ => words.extend(text.split(';').map(|item| format!("{option} {item}"))),
             }

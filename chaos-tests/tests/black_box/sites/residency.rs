@@ -46,6 +46,8 @@ async fn a_site_of_the_latest_release_keeps_its_restricted_images_through_its_up
 
     super::versions::replace_program(&mut fleet.site.cluster).await?;
     finish_upgrade(&fleet.site.cluster).await?;
+    // The command omits the option from its request, as an older client does.
+    fleet.at_site("upstream set fleet --keep 40d").await?;
     fleet.site.wait_report(|report| report["ignore_never_outside"] == true).await?;
     fleet.deliver("v2").await?;
 

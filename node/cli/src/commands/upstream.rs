@@ -67,6 +67,9 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await?;
     let old = SettingReplacement::new(&args.merging, find(&listed.data, prefix).cloned());
     let platforms: Option<Vec<_>> = args.platforms.iter().map(|one| one.as_ref().map(Platform::to_string)).collect();
+
+    // A site that becomes a migration loses the options that only a site has.
+    let kept_platforms = |old: &UpstreamReport| if args.migrate { Vec::new() } else { old.platforms.clone() };
     let wanted = UpstreamSettings {
         url: old.value(args.remote.url.clone(), |old| Some(old.url.clone())).ok_or_else(|| incomplete("--url"))?,
         credentials,
@@ -81,11 +84,10 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         mirror_of: old.value(args.mirror_of.clone(), |old| old.mirror_of.clone()),
         mirror_host: old.value(args.mirror_host.clone(), |old| old.mirror_host.clone()),
         follow: old.flag(args.follow, args.migrate, |old| old.follow).then_some(true),
-        tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
-        bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
-        platforms: platforms.map_or(Vec::new(), |given| old.list(&given, |old| old.platforms.clone())),
-        ignore_never_outside: old
-            .flag(args.ignore_never_outside, args.respect_never_outside, |old| old.ignore_never_outside == Some(true)),
+        tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone().filter(|_| !args.migrate)),
+        bytes_per_second: old.value(args.rate, |old| old.bytes_per_second.filter(|_| !args.migrate)),
+        platforms: platforms.map_or(Vec::new(), |given| old.list(&given, kept_platforms)),
+        ignore_never_outside: ignores_residency(args, &old),
         accept_older: args.accept_older,
     };
     args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
@@ -119,19 +121,13 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
-    finish(&args.query, &report.json, &lines, check_residency(args, site))
+    finish(&args.query, &report.json, &lines, true)
 }
 
-/// Returns false if the command has asked for a protection that the site cannot give yet.
-fn check_residency(args: &UpstreamSetArgs, site: Option<&UpstreamReport>) -> bool {
-    let is_too_early = args.respect_never_outside && site.is_some_and(|site| site.ignore_never_outside.is_none());
-    if is_too_early {
-        eprintln!(
-            "portolan: the site ignores never-outside until its upgrade is finished; run `portolan cluster upgrade \
-             finish`, and repeat this command"
-        );
-    }
-    !is_too_early
+/// The node keeps an omitted value. Only a cluster that has finished its upgrade accepts one.
+fn ignores_residency(args: &UpstreamSetArgs, old: &SettingReplacement<UpstreamReport>) -> Option<bool> {
+    let is_reset = old.kept().is_none() && old.stored().is_some_and(|old| old.ignore_never_outside == Some(true));
+    (args.ignore_never_outside || args.respect_never_outside || is_reset).then_some(args.ignore_never_outside)
 }
 
 /// A site fetches the tags that it does not select when a client pulls them, and no gate checks these.

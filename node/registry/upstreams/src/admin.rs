@@ -70,11 +70,9 @@ impl Upstreams {
             let given = wanted.credentials.take();
             check_login(given.as_deref(), wanted.credential_helper.as_deref())?;
             let accepts_older = wanted.accept_older;
-            let ignores_residency = wanted.ignore_never_outside;
+            let ignores_given = wanted.ignore_never_outside;
             let mut row = checked_row(prefix, wanted)?;
-            self.check_levels(&row, accepts_older, ignores_residency).await?;
-            let respects_residency = row.follow.is_some() && !ignores_residency;
-            let change = |row, credentials| UpstreamChange::Set { row, credentials, expected, respects_residency };
+            self.check_levels(&row, accepts_older, ignores_given.is_some()).await?;
 
             let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
@@ -84,6 +82,12 @@ impl Upstreams {
                 return Err(RegistryError::SettingsChanged);
             }
             let deselected = self.deselected(known.clone(), row.clone()).await?;
+
+            // A client that does not know the option must not make a site delete its restricted tags.
+            let ignores_stored = known.as_ref().map(|known| state.read(|view| ignores_residency(view, known)));
+            let ignores = ignores_given.or(ignores_stored.transpose()?.map(|stored| stored != Some(false)));
+            let respects_residency = row.follow.is_some() && ignores != Some(true);
+            let change = |row, credentials| UpstreamChange::Set { row, credentials, expected, respects_residency };
 
             let kept = state.read(|view| {
                 let Some(known) = known.filter(|known| known.origin == row.origin && !has_new_login) else {
@@ -125,14 +129,14 @@ impl Upstreams {
         &self,
         row: &UpstreamRow,
         accepts_older: bool,
-        ignores_residency: bool,
+        names_residency: bool,
     ) -> Result<(), RegistryError> {
         let features = [
             (row.credential_helper.is_some(), UPSTREAM_RECORDS, "credential helpers"),
             (row.follow.is_some(), SITES, "sites"),
             (row.follow.as_ref().is_some_and(|follow| !follow.platforms.is_empty()), FLEETS, "the platforms of sites"),
             (accepts_older, FLEETS, "the ages of the sources of sites"),
-            (ignores_residency, SITE_RESIDENCY, "the never-outside settings of hubs"),
+            (names_residency, SITE_RESIDENCY, "the never-outside settings of hubs"),
         ];
         for (_, level, feature) in features.into_iter().filter(|(is_used, ..)| *is_used) {
             self.node.state.reader.at_level(level, feature).await?;

@@ -53,9 +53,10 @@ pub struct UpstreamSettings {
     /// Up to 16 platforms that a site fetches ahead, such as `linux/arm64`; empty for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<String>,
-    /// Lets a site store images that `never-outside` at its hub forbids in its regions. Otherwise it skips them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ignore_never_outside: bool,
+    /// Lets a site store images that `never-outside` at its hub forbids in its regions. If absent, an existing site keeps
+    /// its value, and a new site skips these images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ignore_never_outside: Option<bool>,
     /// Lets a site follow an older or narrower source. That may undo quarantines and purges, and delete tags. It is not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_older: bool,

@@ -26,7 +26,8 @@ pub(crate) fn checked_following(wanted: &UpstreamSettings) -> Result<Option<Foll
     };
 
     let follows = wanted.follow == Some(true);
-    if !follows && (settings != FollowSettings::default() || wanted.accept_older || wanted.ignore_never_outside) {
+    let ignores_residency = wanted.ignore_never_outside == Some(true);
+    if !follows && (settings != FollowSettings::default() || wanted.accept_older || ignores_residency) {
         let reason = "--tags, --platforms, --rate, --ignore-never-outside and --accept-older need --follow";
         return Err(UpstreamError::invalid("follow", reason));
     }

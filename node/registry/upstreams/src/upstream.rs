@@ -234,7 +234,7 @@ impl Upstream {
         let Some(permitted) = restriction else { return Ok(name) };
         Err(UpstreamError::Denied(format!(
             "never-outside at the hub restricts {repo} to the regions [{}], so this site must not store it; pull it from \
-             the hub, or let an admin run `portolan upstream set {} --merge --ignore-never-outside` at the site",
+             the hub, or let an admin run `portolan upstream set {} --ignore-never-outside` at the site",
             Vec::from_iter(permitted).join(", "),
             self.row.prefix.as_argument()
         )))

@@ -123,6 +123,8 @@ fn keep_values(new: &mut SettingEntry, old: &SettingEntry, current: &SettingEntr
             "registry" => !new.has(key),
             // Somebody may have disabled the account after a leak, which an unrelated change must not undo.
             "disabled" => old.is_disabled_by_hand && !new.lines.contains_key(key),
+            // The upgrade gives this key to existing sites. Without it, they would delete their restricted tags.
+            "ignore_never_outside" => new.has("follow") && !new.lines.contains_key(key),
             "group" => provider.is_some_and(|provider| provider.has("ldap")) && groups[0] == groups[1],
             _ => new.values.get(key) == Some(&stored()),
         };

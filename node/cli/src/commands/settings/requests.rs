@@ -74,6 +74,8 @@ pub(super) fn signer(entry: &SettingEntry) -> SignerSettings {
 }
 
 pub(super) fn upstream(entry: &SettingEntry) -> UpstreamSettings {
+    // The node keeps an omitted value, and refuses each other one until its upgrade is finished.
+    let names_residency = entry.has("ignore_never_outside") || entry.lines.contains_key("ignore_never_outside");
     UpstreamSettings {
         url: entry.text("url").unwrap_or_default(),
         credentials: credentials(entry),
@@ -91,7 +93,7 @@ pub(super) fn upstream(entry: &SettingEntry) -> UpstreamSettings {
         tags: entry.text("tags"),
         bytes_per_second: entry.parsed("rate", crate::cli::fetch_rate),
         platforms: entry.list("platforms"),
-        ignore_never_outside: entry.has("ignore_never_outside"),
+        ignore_never_outside: names_residency.then(|| entry.has("ignore_never_outside")),
         accept_older: false,
     }
 }

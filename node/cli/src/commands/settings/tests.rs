@@ -57,6 +57,15 @@ fn changes(before: &str, after: &str) -> String {
 }
 
 #[test]
+fn a_site_ignores_never_outside_until_its_file_says_otherwise() {
+    let site = "[prefixes.prod.upstream]\nurl = 'https://hub.example.org/prod'\nfollow = true\n";
+    let stored = format!("{site}ignore_never_outside = true");
+
+    assert_eq!(changes(&stored, site), changes(site, site));
+    assert!(changes(&stored, &format!("{site}ignore_never_outside = false")).contains("ignore_never_outside"));
+}
+
+#[test]
 fn other_spellings_and_defaults_are_no_change() {
     for (usual, other) in [
         ("\n", "\r\n"),

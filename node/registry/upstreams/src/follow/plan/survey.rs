@@ -112,7 +112,7 @@ impl ImageWalk<'_> {
         if self.is_lost(&LostOrder::Purge(self.tag.name.repo.clone(), digest))? {
             self.refuse(format_args!(
                 "the hub has lost the purge of {digest}, which this site keeps; purge it again at the hub, or run \
-                 `portolan upstream set {} --merge --accept-older` at the site",
+                 `portolan upstream set {} --accept-older` at the site",
                 self.row.prefix.as_argument()
             ));
         } else {
