@@ -224,7 +224,8 @@ fn a_new_gate_gets_the_defaults_and_a_stored_one_keeps_none() {
 #[test]
 fn only_the_weaker_direction_of_a_change_has_a_warning() {
     let warnings = |before: &str, after: &str| {
-        let live = cluster(before);
+        // A cluster stores `none` as an absent key.
+        let live = cluster(&before.replace("gate.caches = 'none'", ""));
         let plan = SettingsPlan::new(&file(after), &live, false);
         PlannedChanges::of(&plan).warnings(&plan, &live).len()
     };
@@ -233,7 +234,7 @@ fn only_the_weaker_direction_of_a_change_has_a_warning() {
         (SAMPLE.to_owned(), format!("{SAMPLE}gate.rehearse = true")),
         (SAMPLE.to_owned(), format!("{SAMPLE}gate.tags = 'v*'")),
         (SAMPLE.to_owned(), SAMPLE.replace(r#", "high=30d""#, "")),
-        (format!("{SAMPLE}gate.caches = 'moves'"), SAMPLE.to_owned()),
+        (format!("{SAMPLE}gate.caches = 'moves'"), format!("{SAMPLE}gate.caches = 'none'")),
         (format!("{SAMPLE}gate.caches = 'all'"), format!("{SAMPLE}gate.caches = 'moves'")),
         (aged("gate.min_age = '3d'"), aged("")),
         (aged("gate.min_age = '3d'"), aged("gate.min_age = '71h'")),
