@@ -29,8 +29,9 @@ const REPORTS: [&str; 9] = [
     "lifecycle?prefix=shop",
     "gc/explain?image=shop/app:trashed",
 ];
-/// Fields of these reports that change without a command, or depend on the node or on a restore.
-const CHANGING: [&str; 4] = ["last_used_on", "cluster_id", "node", "node_id"];
+/// Fields of these reports that change without a command, or depend on the node or on a restore. The revision of a
+/// provider covers its encrypted secret, which a restored cluster encrypts with a new key.
+const CHANGING: [&str; 5] = ["last_used_on", "cluster_id", "node", "node_id", "revision"];
 
 /// The recorded behavior of the cluster.
 #[derive(Serialize, Deserialize)]

@@ -177,7 +177,9 @@ const RELEASED_CALLS: [&str; 5] = [
 
 #[test]
 fn commands_of_released_versions_are_accepted() {
-    for line in RELEASED_CALLS.into_iter().flat_map(str::lines).filter(|line| !line.starts_with('#')) {
+    // Each file repeats the calls of the one before.
+    let calls: std::collections::BTreeSet<&str> = RELEASED_CALLS.into_iter().flat_map(str::lines).collect();
+    for line in calls.into_iter().filter(|line| !line.starts_with('#')) {
         let arguments = line.split(' ').map(|argument| argument.trim_matches('"'));
         let parsed = Cli::try_parse_from(std::iter::once("portolan").chain(arguments));
         assert!(parsed.is_ok(), "portolan {line}: {}", parsed.unwrap_err());
