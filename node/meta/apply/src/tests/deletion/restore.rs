@@ -9,7 +9,7 @@ use portolan_meta::family::Family;
 use portolan_meta::level::HIDDEN_BLOBS;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::query;
-use portolan_meta::row::LifecycleRow;
+use portolan_meta::row::{AckPolicy, LifecycleRow};
 use portolan_oci::RepoName;
 
 fn app() -> RepoName {
@@ -152,6 +152,7 @@ fn below_level_6_deleting_a_blob_first_removes_the_images_in_the_trash_that_need
 /// The images `m` and `n` are in the trash, and a client has deleted their layer.
 fn with_deleted_layer() -> World {
     let mut world = raised(ready_world(), HIDDEN_BLOBS);
+    world.set_ack("", AckPolicy { regions: 1, copies: 1 });
     world.upload(1, "app", "layer");
     for name in ["m", "n"] {
         world.put_ok(image(name, &["layer"], &[]));
