@@ -209,6 +209,29 @@ async fn a_plain_target_gets_the_keys_of_credentials_only_if_it_is_from_before_v
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_fails_if_it_trusts_a_replaced_signer_again() -> Result<()> {
+    let mut old = small_cluster().await?;
+    let root = tempfile::tempdir()?;
+    let place = Place::folder(&root.path().join("backup"));
+    let mut backups = Vec::new();
+    for identity in ["leaked", "new"] {
+        old.command(0, &["signer", "set", "team", "ci", "--issuer", "https://id.invalid", "--identity", identity])
+            .await?;
+        backups.push(place.back_up(&old, &["--same-disk", "--json"]).await?.json()?);
+    }
+    old.stop().await?;
+    let first = backups[0]["id"].as_str().ok_or_else(|| backups[0].to_string())?;
+
+    let kept = Machine::new(root.path(), "kept")?.restore(&place, &["--backup", first]).await?;
+    assert!(kept.stderr.contains("but without 1 later protective decision"), "{}", kept.stderr);
+    assert_eq!(kept.json_of_failure()?["decisions"][0]["repeated"], false);
+
+    let undoing = ["--backup", first, "--undo-decisions"];
+    Machine::new(root.path(), "undone")?.restore(&place, &undoing).await?.json()?;
+    Ok(())
+}
+
 /// The options that the error of a damaged backup advises.
 fn advised_options(output: &CommandOutput) -> Result<Vec<&str>> {
     let (_, options) = output.stderr.split_once(", add ").ok_or_else(|| output.stderr.clone())?;

@@ -41,7 +41,7 @@ const MAX_LISTED_IMAGES: usize = 20;
 ///
 /// # Errors
 /// The backup is damaged, the data folder is in use, or the target or the disk failed. If images lack
-/// blobs, the command fails after it has created the cluster.
+/// blobs, or a later decision is not in effect, the command fails after it has created the cluster.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let mut keys = CommandKeys::read(args.node.master_key.source()).await?;
     keys.of_bucket = Box::pin(RestoreBucket::stored_keys(args, &keys.masters)).await?;
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
         print_line(&summary.to_string())?;
         wait_for_service(has_service, true)?;
-        return require_blobs(&restored.data);
+        return require_complete(&restored.data, args);
     }
     let id = &restored.cluster.id;
     let name = paint(&node.name, Colour::Strong);
@@ -88,7 +88,18 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         format!("created cluster {id} with the node {name} in {}, as of {at}\n{}", args.region, describe(&restored));
     print_line(&format!("{text}\n{}", restored.cluster.start(node)))?;
     wait_for_service(has_service, false)?;
-    require_blobs(&restored.data)
+    require_complete(&restored.data, args)
+}
+
+/// Fails if the cluster lacks data, or a later protective decision that the operator has not asked to undo.
+fn require_complete(data: &RestoredData, args: &RestoreArgs) -> Result<(), CommandError> {
+    require_blobs(data)?;
+
+    let undone = data.later.decisions.iter().filter(|decision| !decision.repeated).count();
+    if undone == 0 || args.undo_decisions {
+        return Ok(());
+    }
+    Err(BackupError::UndoneDecisions(counted(undone as u64, "later protective decision")).into())
 }
 
 /// Fails if images lack blobs. A missing blob of an unfinished push is no loss.

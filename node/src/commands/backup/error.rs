@@ -154,6 +154,9 @@ pub(crate) enum BackupError {
     /// A restore has created the cluster, but this number of images lacks blobs.
     #[error("the cluster is restored, but the backup lacks blobs of {0}; push the images that the output lists again")]
     IncompleteRestore(String),
+    /// A restore has created the cluster, but could not repeat this number of decisions.
+    #[error("the cluster is restored, but without {0}; run the commands that the output lists before clients use it")]
+    UndoneDecisions(String),
     /// Files of the backup are damaged.
     #[error("damaged files in the backup: {0}")]
     DamageFound(usize),
