@@ -185,8 +185,7 @@ pub enum CliCommand {
     /// Restore deleted images, and manage the garbage collection
     #[command(subcommand)]
     Gc(GcCommand),
-    /// Show for each region which blobs and images would be lost if that region were destroyed now; exit with 1 if a
-    /// blob has no copy left
+    /// Show for each region which blobs and images would be lost if that region were destroyed now
     Rpo(QueryArgs),
     /// Back up the cluster to a folder or a bucket
     Backup(BackupArgs),
