@@ -243,10 +243,10 @@ async fn acks_from_several_regions_require_voters_in_several_regions() {
     assert!(message.contains("3 of the 3 voters are in r1") && message.contains("three regions"), "{message}");
     // Three nodes in one region can hold three copies. A fourth one needs another node.
     let change = set(&client, "a", json!({"copies": 3, "ack": {"regions": 1, "copies": 3}})).await;
-    assert_eq!(change["warnings"], json!([]));
+    assert_eq!(change["warnings"], json!(["ack_regions 2 -> 1: a push waits for fewer regions"]));
     let change = set(&client, "a", json!({"copies": 4})).await;
     let warning = "fewer than 4 full nodes in r1: a region has at most one copy per node";
-    assert_eq!(change["warnings"], json!([warning, "ack_copies 3 -> 2: a push waits for fewer copies"]));
+    assert_eq!(change["warnings"], json!([warning, "ack_copies 3 -> 1: a push waits for fewer copies"]));
     server.stop().await;
 }
 

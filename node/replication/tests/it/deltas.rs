@@ -37,7 +37,11 @@ struct Versions {
 impl Versions {
     async fn start(plan: Plan, size: u64) -> Self {
         let regions = plan.regions.clone();
-        let (cluster, latest) = (Cluster::start(plan).await, random(1, size as usize));
+        let cluster = Cluster::start(plan).await;
+        // On a fast link, a copy that a push waits for is never a delta.
+        cluster.nodes[0].set_ack(1).await;
+
+        let latest = random(1, size as usize);
         let base = cluster.nodes[0].push(&latest).await;
         cluster.nodes[0].propose(manifest_of(base, size)).await;
         cluster.wait_known(&base).await;

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, Plan, TIMEOUT, random, read_all, repo, until};
 use futures::StreamExt;
+use portolan_meta::policy::PolicyRow;
 use portolan_replication::{BlobOpenError, BlobReadError, BlobSource, DirectContent, DurabilityError};
 use tokio::time::Instant;
 
@@ -40,8 +41,9 @@ async fn waiting_for_durability_times_out_with_the_missing_blobs() {
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     let digest = first.push(&random(1, 1000)).await;
     let soon = || Instant::now() + std::time::Duration::from_millis(200);
+    first.set_ack(1).await;
     first.replication.wait_durable(&repo(), &[digest], soon()).await.unwrap();
-    first.set_ack(2).await;
+    first.set_policy(PolicyRow::default()).await;
     let pending = first.replication.wait_durable(&repo(), &[digest], soon()).await.unwrap_err();
     assert!(matches!(pending, DurabilityError::Pending(missing) if missing == [digest]));
     // A pull creates the second copy.
