@@ -49,6 +49,7 @@ mod member;
 mod node;
 mod parts;
 mod policy;
+mod raise;
 mod recovery;
 mod release;
 mod removal;
@@ -124,7 +125,7 @@ pub fn apply(view: &dyn View, index: u64, proposal: &Proposal) -> Result<(Writes
 fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome, ViewError> {
     match command {
         Command::InitCluster { cluster_id, epoch, level } => node::init_cluster(tx, cluster_id, *epoch, *level),
-        Command::RaiseLevel { level } => level::raise(tx, *level),
+        Command::RaiseLevel { level } => raise::raise(tx, *level),
         Command::NodeBoot(boot) => node::boot(tx, boot),
         Command::SetNodeState { node, incarnation, state } => node::set_state(tx, *node, *incarnation, *state),
         Command::CommitBlob { repo, digest, size, store, file, pin_ms, sums } => {
