@@ -3,6 +3,7 @@
 mod withheld;
 
 use super::admin_api::{finish, print_result, read_file};
+use super::certificate_file::read_certificates;
 use super::formatting::{counted, minute, now_ms, prefix_label, short_digest};
 use super::image_query::ImageQuery;
 use super::replacement::{SettingReplacement, incomplete};
@@ -14,23 +15,19 @@ use indicatif::ProgressBar;
 use portolan_api::endpoints::gates::{
     CHECK_GATES, LIST_GATES, LIST_SIGNERS, REMOVE_GATE, REMOVE_SIGNER, SET_GATE, SET_SIGNER, VERIFY_SIGNATURES,
 };
-use portolan_config::text_file::read_text;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::ImageRef;
 use portolan_registry::gates::{
     CacheMode, GateCheckReport, GateReport, GateSettings, RequirementReport, RequirementSettings, SignatureState,
-    SignaturesReport, SignerReport, SignerSettings, certificates_pem,
+    SignaturesReport, SignerReport, SignerSettings,
 };
 use portolan_registry::scanning::SeveritySettings;
 use portolan_units::time::parse_moment;
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::Path;
+use std::io;
 use std::time::Duration;
 
 /// Time limit of a request for which the node reads signatures.
 pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
-const MAX_CERTIFICATE_BYTES: u64 = 1 << 20;
 
 /// Runs a subcommand of `portolan signer`.
 pub async fn signer(command: &SignerCommand) -> Result<(), CommandError> {
@@ -102,22 +99,6 @@ async fn set_signer(args: &SignerSetArgs) -> Result<(), CommandError> {
         );
     }
     finish(query, &report.json, &[render_signers(&[report.data])], true)
-}
-
-/// The file may be in DER, which is no text.
-pub(super) fn read_certificates(path: &Path) -> Result<String, CommandError> {
-    let read = || {
-        let mut bytes = Vec::new();
-        if File::open(path)?.take(MAX_CERTIFICATE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_CERTIFICATE_BYTES {
-            return Err(io::Error::other("it has more than 1 MiB; give only the certificates that are needed"));
-        }
-        // The byte-order marks of UTF-16.
-        if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            bytes = read_text(path)?.into();
-        }
-        certificates_pem(&bytes).map_err(io::Error::other)
-    };
-    read().map_err(CommandError::file(path))
 }
 
 fn render_signers(signers: &[SignerReport]) -> String {

@@ -4,6 +4,7 @@ pub mod access;
 pub mod admin_api;
 pub mod audit;
 pub mod bandwidth;
+mod certificate_file;
 pub mod client_config;
 pub mod cluster;
 pub mod cluster_secret;

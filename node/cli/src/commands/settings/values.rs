@@ -3,7 +3,7 @@
 use super::entry::{SettingEntry, stored};
 use super::keys::{KeyForm, SettingKey};
 use super::spellings;
-use crate::commands::gates::read_certificates;
+use crate::commands::certificate_file::read_certificates;
 use portolan_config::text_file::read_text_from;
 use serde_json::{Value, json};
 use std::fs::File;
