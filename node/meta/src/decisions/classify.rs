@@ -46,9 +46,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         Command::Storage(command) => Ok(of_storage(command).into_iter().collect()),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
-        Command::Site(HubCommand::PurgeAbsent { repo, digest }) => {
-            Ok(vec![Decision::Purge { repo: repo.clone(), digest: *digest, frees_space: false }])
-        }
+        Command::Site(command) => Ok(of_hub(command).into_iter().collect()),
         // A rotation is none, because each recovery and each restore rotates the key.
         Command::Keyring(_) => {
             changed(before, after, |view| Ok(keyring(view)?.encryption.map(Decision::Encryption).into_iter().collect()))
@@ -93,7 +91,6 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::CacheGate(_)
         | Command::Feed(_)
         | Command::Stats(_)
-        | Command::Site(HubCommand::Record(_) | HubCommand::Remove(_) | HubCommand::PurgeBlobs { .. })
         | Command::SetUnwritable { .. }
         | Command::SetTimeLead(_)
         | Command::ContinueWork
@@ -103,6 +100,15 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::DeleteTag { .. }
         | Command::DeleteManifest { .. }
         | Command::DeleteBlob { .. } => Ok(Vec::new()),
+    }
+}
+
+fn of_hub(command: &HubCommand) -> Option<Decision> {
+    match command {
+        HubCommand::PurgeAbsent { repo, digest } => {
+            Some(Decision::Purge { repo: repo.clone(), digest: *digest, frees_space: false })
+        }
+        HubCommand::Record(_) | HubCommand::Remove(_) | HubCommand::PurgeBlobs { .. } => None,
     }
 }
 
