@@ -29,9 +29,8 @@ const REPORTS: [&str; 9] = [
     "lifecycle?prefix=shop",
     "gc/explain?image=shop/app:trashed",
 ];
-/// Fields of these reports that change without a command, or depend on the node or on a restore. The revision of a
-/// provider covers its encrypted secret, which a restored cluster encrypts with a new key.
-const CHANGING: [&str; 5] = ["last_used_on", "cluster_id", "node", "node_id", "revision"];
+/// Fields of these reports that change without a command, or depend on the node or on a restore.
+const CHANGING: [&str; 4] = ["last_used_on", "cluster_id", "node", "node_id"];
 
 /// The recorded behavior of the cluster.
 #[derive(Serialize, Deserialize)]
@@ -162,9 +161,13 @@ pub(super) async fn record(recorded: &Path) -> Result<()> {
     paths.extend(REPORTS.map(|report| format!("/api/v1/{report}")));
     paths.extend(["v1", "pr-1", "trashed", "restored"].map(|tag| format!("/v2/shop/app/manifests/{tag}")));
     paths.push("/v2/early/app/manifests/leak".to_owned());
-    let (mut answers, mut audit, registry) = (Vec::new(), Vec::new(), cluster.admin_registry(1, WITHIN));
+    let mut answers = Vec::new();
+    let mut audit = Vec::new();
+    let registry = cluster.admin_registry(1, WITHIN);
     for path in paths {
-        answers.push(RecordedResponse::ask(&registry, &path).await?.without(&CHANGING));
+        let answer = RecordedResponse::ask(&registry, &path).await?.without(&CHANGING);
+        // The revision of a provider covers its encrypted secret, which a restored cluster encrypts with a new key.
+        answers.push(if path.ends_with("/providers") { answer.without(&["revision"]) } else { answer });
     }
     let end = SystemTime::now();
     cluster.command(0, &["cluster", "token"]).await?;
