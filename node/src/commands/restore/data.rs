@@ -17,12 +17,13 @@ use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
 use portolan_keyring::Keyring;
 use portolan_meta::access::settings;
+use portolan_meta::decisions::lacks;
 use portolan_meta::keyring::{all_sealed, keyring};
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::row::AccessMode;
+use portolan_meta::row::{AccessMode, Decision, DecisionRow};
 use portolan_meta::site;
 use portolan_meta::storage::{BucketRow, credentials_name};
 use portolan_meta::webhook::webhooks;
@@ -69,9 +70,26 @@ pub(super) struct RestoredData {
 #[derive(Default)]
 pub(super) struct LaterDecisions {
     pub(super) decisions: Vec<DecisionReport>,
+    /// The same decisions, in the same order.
+    rows: Vec<DecisionRow>,
     /// Time of the latest state that was examined for them; `None` without a later state.
     pub(super) until_ms: Option<u64>,
     pub(super) not_examined: Vec<String>,
+}
+
+impl LaterDecisions {
+    /// A restore gives the cluster the master key of its options, which may repeat a later replacement of that key.
+    fn confirm_encryption(&mut self, state: &StateDatabase) -> Result<(), BackupError> {
+        for (report, row) in self.decisions.iter_mut().zip(&self.rows) {
+            // With the highest index, the state's own replacement of the key cannot pass for a later decision.
+            let row = DecisionRow { index: u64::MAX, ..row.clone() };
+            if matches!(row.decision, Decision::Encryption(_)) && state.read(|view| lacks(view, &row))?.is_none() {
+                report.repeated = true;
+                report.problem = None;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Builds the data in an empty folder. A trial with a sample restores only the blobs of its images, and lets everybody
@@ -98,11 +116,8 @@ pub(super) async fn restore_data(
     }
     let mode = state.read(settings)?.mode;
     let mut offline = OfflineState { state: &state, end };
-    let found = match &mut bucket {
-        Some(bucket) => bucket.take_encryption(&offline, &source.keys).await?,
-        None => None,
-    };
-    let keys = Arc::new(source.install_keys(&mut offline, folder, found, sample.is_some()).await?);
+    let keys = Arc::new(set_up_keys(source, &mut offline, bucket.as_mut(), folder, sample.is_some()).await?);
+    later.confirm_encryption(&state)?;
     let old_buckets: Vec<_> = state.read(query::stores)?.iter().filter_map(|(_, row)| row.bucket().cloned()).collect();
     let unreadable = unreadable_credentials(&keys, &state, &old_buckets)?;
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
@@ -151,6 +166,21 @@ pub(super) async fn restore_data(
     })
 }
 
+/// Creates the keyring, with the keys of a bucket that the restore takes over.
+async fn set_up_keys(
+    source: &RestoreSource,
+    offline: &mut OfflineState<'_>,
+    bucket: Option<&mut RestoreBucket>,
+    folder: &Path,
+    is_trial: bool,
+) -> Result<Keyring, BackupError> {
+    let found = match bucket {
+        Some(bucket) => bucket.take_encryption(offline, &source.keys).await?,
+        None => None,
+    };
+    source.install_keys(offline, folder, found, is_trial).await
+}
+
 /// Compares a restored state with the latest one in the target, which it builds in a subfolder for that.
 async fn carry_decisions(
     target: &BackupTarget,
@@ -180,6 +210,7 @@ async fn carry_decisions(
         Ok((
             LaterDecisions {
                 decisions,
+                rows: lost.into_iter().map(|lost| lost.row).collect(),
                 until_ms: Some(latest_end.at_ms),
                 not_examined: not_examined.into_iter().collect(),
             },
