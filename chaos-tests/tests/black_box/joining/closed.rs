@@ -101,7 +101,7 @@ async fn a_cluster_gets_the_mode_enforce_once_all_of_its_nodes_enforce_roles() -
 
     first.kill().await?;
     let config = first.folder.join("node.toml");
-    std::fs::write(&config, std::fs::read_to_string(&config)?.replace(r#"mode = "open""#, r#"mode = "enforce""#))?;
+    std::fs::write(&config, std::fs::read_to_string(&config)?.replace("# [auth]", "[auth]\nmode = 'enforce'"))?;
     first.start_until_ready().await?;
     wait_for(&second, "access", |access| access.contains("mode:    enforce")).await
 }
