@@ -120,8 +120,9 @@ impl Reader {
         }
         let (program, registry) = (binary().display().to_string(), self.workspace.adapt(0, self.group.registry));
         let client = Registry::new(&registry, WITHIN);
+        let server = format!("http://{registry}");
         wait::until("a healthy cluster", WITHIN, async || {
-            let status = ["cluster", "status", "--server", &registry];
+            let status = ["cluster", "status", "--server", &server];
             tool::run(WITHIN, &program, &status).await.map_err(|error| error.to_string())?;
             // A node refuses pushes for a moment after the election of the first leader.
             let ready = client.get("/readyz/write").await.map_err(|error| error.to_string())?.status();
