@@ -198,7 +198,7 @@ async fn a_plain_target_gets_the_keys_of_credentials_only_if_it_is_from_before_v
         assert!(output.stderr.contains("omits the keys of"), "{}", output.stderr);
         assert_ne!(output.json()?["omitted_credentials"], json!([]));
     }
-    assert!(!new.files.join("keys").exists());
+    assert_eq!(std::fs::read_dir(new.files.join("keys"))?.count(), 0);
     assert_eq!(earlier.back_up(&old, &["--same-disk", "--json"]).await?.json()?["omitted_credentials"], json!([]));
     old.stop().await?;
 
