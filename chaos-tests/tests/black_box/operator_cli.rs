@@ -484,6 +484,10 @@ async fn image_status_shows_the_rate_and_the_sources_of_a_transfer() -> Result<(
     let limit = |rate: &'static str| ["bandwidth", "set", rate, "--token-file", token];
     let output = at(&cluster, EU, &limit("2MB")).await?.success_output()?;
     assert!(output.contains("2.0 MB/s"), "{output}");
+
+    // A push that waits for a second region would return only after the transfer.
+    let one_region = ["repo", "set", "slow", "--ack-regions", "1", "--ack-copies", "1", "--token-file", token];
+    at(&cluster, EU, &one_region).await?.success_output()?;
     cluster.registry(EU).push("slow/app", "v1", &Image::seeded(5, &[30_000_000])).await?;
     let number = |value: &Value| value.as_u64().unwrap_or_default();
     let is_in_progress = |report: &Value| {
