@@ -212,8 +212,9 @@ async fn a_reader_learns_nothing_about_other_repositories_with_the_same_image() 
     for list in ["scan", "scan/find?package=*", "scan/exceptions", "gates", "signers", "quarantine"] {
         assert_eq!(cluster.registry(0).get(&format!("/api/v1/{list}")).await?.status(), 401, "{list}");
     }
-    let found = cluster.portolan(0, &["scan", "find", "--cve", "CVE-2099-0001"]).await?;
-    assert_eq!(names(&found), ["a/app:v1", "b/secret:v1"]);
+    // The scan of the Java image has failed, so the search is incomplete.
+    assert_fails(run(&cluster, "scan find --cve CVE-2099-0001").await, &["a/app", "b/secret", "not scanned"]);
+    assert_eq!(names(&get(&cluster, "scan/find?cve=CVE-2099-0001").await?), ["a/app:v1", "b/secret:v1"]);
     let mut robots = Vec::new();
     for (name, prefix, role) in [("reader", "a", "reader"), ("owner", "a/app", "maintainer"), ("ops", "", "operator")] {
         let secret = cluster.add_robot(0, name, prefix, role).await?;
