@@ -54,6 +54,7 @@
 //! | 5 | gates on caches: [`crate::cache_gate`] |
 //! | 5 | pushes into other registries: [`crate::downstream`] |
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
+//! | 6 | a restore notices narrower downstreams and caches: [`SELECTION_DECISIONS`] |
 //! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
 //! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`], [`EXPIRED_ROLES`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
@@ -176,6 +177,9 @@ pub const DOWNSTREAMS: u32 = 5;
 
 /// Introduces the default that a push waits for a copy in each of two regions.
 pub const TWO_REGION_ACKS: u32 = 6;
+
+/// Introduces decisions about what a downstream receives, and about what a cache fetches.
+pub const SELECTION_DECISIONS: u32 = 6;
 
 /// Introduces the refusal of changes that give access for longer than the role of their author lasts.
 pub const LIMITED_DELEGATION: u32 = 6;

@@ -21,7 +21,7 @@ pub use access::{
     TokenKeyRow, TokenKeysRow, UnknownRole, WorkloadRow, is_principal_name,
 };
 pub use ack::AckPolicy;
-pub use decision::{Decision, DecisionRow};
+pub use decision::{Decision, DecisionRow, DownstreamSelection};
 pub use deletion::{
     GcPauseRow, GcRow, HoldRow, LifecycleRow, ManifestUseRow, PurgeRow, RetentionAge, RetentionKeep, RetentionRule,
     TrashRow,

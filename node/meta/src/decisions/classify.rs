@@ -1,6 +1,7 @@
 //! What each command decides. No `match` here has a wildcard: a new command does not compile until it is classified.
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use super::selections::{downstream_selection, upstream_selection};
 use crate::access::{principal, session_epoch, settings};
 use crate::codec::read;
 use crate::command::{
@@ -8,6 +9,7 @@ use crate::command::{
     MembershipCommand, RecoveryCommand,
 };
 use crate::deletion::stored_manifest;
+use crate::downstream::DownstreamCommand;
 use crate::family::Family;
 use crate::gate::GateChange;
 use crate::id::PrincipalId;
@@ -22,7 +24,7 @@ use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
 use crate::scan::ScanCommand;
 use crate::site::HubCommand;
 use crate::storage::StorageCommand;
-use crate::upstream::is_cached;
+use crate::upstream::{UpstreamChange, is_cached};
 use crate::view::{View, ViewError};
 use crate::webhook::{WebhookChange, WebhookName};
 use portolan_oci::{Digest, RepoName};
@@ -41,6 +43,8 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         }
         Command::WithIntent { command, .. } => decisions_of(command, before, after),
         Command::Webhook { name, change } => Ok(of_webhook(name, change).into_iter().collect()),
+        Command::Downstream(command) => of_downstream(command, before, after),
+        Command::Upstream { prefix, change } => of_upstream(prefix, change, before, after),
         Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
         Command::Scan(command) => Ok(of_scans(command).into_iter().collect()),
         Command::Storage(command) => Ok(of_storage(command).into_iter().collect()),
@@ -68,8 +72,6 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
             | RecoveryCommand::RepeatDecision(_)
             | RecoveryCommand::DismissDecisions,
         )
-        // A recovery and a restore pause all downstreams, so one whose removal was lost sends nothing.
-        | Command::Downstream(_)
         | Command::RemoveAbandonedIntents
         | Command::InitCluster { .. }
         | Command::RaiseLevel { .. }
@@ -87,7 +89,6 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::PutManifest(_)
         | Command::PutFetched(_)
         | Command::MoveTags { .. }
-        | Command::Upstream { .. }
         | Command::CacheGate(_)
         | Command::Feed(_)
         | Command::Stats(_)
@@ -101,6 +102,25 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::DeleteManifest { .. }
         | Command::DeleteBlob { .. } => Ok(Vec::new()),
     }
+}
+
+fn of_downstream(command: &DownstreamCommand, before: &dyn View, after: &dyn View) -> Decisions {
+    let name = match command {
+        DownstreamCommand::Set { row, .. } => &row.name,
+        DownstreamCommand::Remove(name) => name,
+        DownstreamCommand::Sync(_)
+        | DownstreamCommand::Begin { .. }
+        | DownstreamCommand::Record { .. }
+        | DownstreamCommand::Sweep => return Ok(Vec::new()),
+    };
+    changed(before, after, |view| downstream_selection(view, name))
+}
+
+fn of_upstream(prefix: &RepoPrefix, change: &UpstreamChange, before: &dyn View, after: &dyn View) -> Decisions {
+    if !matches!(change, UpstreamChange::Set { .. }) {
+        return Ok(Vec::new());
+    }
+    changed(before, after, |view| upstream_selection(view, prefix))
 }
 
 fn of_hub(command: &HubCommand) -> Option<Decision> {

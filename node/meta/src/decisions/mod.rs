@@ -9,6 +9,7 @@ mod classify;
 mod gates;
 mod inferred;
 mod remedy;
+mod selections;
 
 use crate::codec::{decode, read};
 use crate::family::Family;

@@ -2,10 +2,12 @@
 //! been restored to undo exactly that.
 
 use super::gates::{self, GateLack};
+use super::selections::{fetches_more, sends_more};
 use crate::access::{principal, principal_name, provider, session_epoch, settings};
 use crate::codec::read;
 use crate::command::{AccessChange, AccessCommand, Author, Command, DeletionCommand};
 use crate::deletion::{gc, holds, stored_manifest};
+use crate::downstream::{DownstreamCommand, DownstreamName};
 use crate::family::Family;
 use crate::gate::GateCommand;
 use crate::id::PrincipalId;
@@ -18,8 +20,8 @@ use crate::policies;
 use crate::policy::{PolicyRow, Regions, RepoPrefix};
 use crate::query;
 use crate::row::{
-    AccessMode, AccessRow, Decision, DecisionRow, GrantRow, LifecycleRow, ManifestPlace, PrincipalRow, RetentionRule,
-    Role,
+    AccessMode, AccessRow, Decision, DecisionRow, DownstreamSelection, GrantRow, HoldRow, LifecycleRow, ManifestPlace,
+    PrincipalRow, RetentionRule, Role,
 };
 use crate::scan::{self, ExceptionName, ExceptionRow, ScanCommand};
 use crate::storage::buckets;
@@ -73,6 +75,8 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
             provider(view, name)?.map(|_| manual(format!("change the provider {name}"), format!("provider set {name}")))
         }
         Decision::Webhook { name, is_removed } => of_webhook(view, name, *is_removed)?,
+        Decision::Downstream { prefix, name, selection } => of_downstream(view, prefix, name, selection.as_ref())?,
+        Decision::UpstreamSelection { prefix, only } => of_upstream(view, prefix, only)?,
         Decision::Signer { name, trust } => of_gates(gates::of_signer(view, name, trust.as_ref())?),
         Decision::Gate { row: Some(row), .. } => of_gates(gates::of_gate(view, row)?),
         Decision::Quarantine { row: Some(row), .. } => of_gates(gates::of_quarantine(view, row)?),
@@ -90,15 +94,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Immutable { prefix, .. }
         | Decision::Retention { prefix, .. }
         | Decision::RestoreWindow { prefix, .. } => of_lifecycle(view, prefix, &row.decision)?,
-        Decision::Hold { repo, digest, name, hold: Some(hold) } => {
-            let Some(place) = stored_place(view, repo, digest)? else { return Ok(None) };
-            let is_held = holds(view, &place)?
-                .iter()
-                .any(|(other, row)| other == name && !is_before(row.until_ms, hold.until_ms));
-            let (text, digests) = (format!("hold {repo}@{digest} as {name}"), vec![*digest]);
-            let hold = DeletionCommand::Hold { repo: repo.clone(), digests, name: name.clone(), hold: hold.clone() };
-            (!is_held).then(|| (text, deletion(hold)))
-        }
+        Decision::Hold { repo, digest, name, hold: Some(hold) } => of_hold(view, (repo, digest), name, hold)?,
         Decision::Pause(Some(pause)) => {
             let is_paused = gc(view)?.pause.is_some_and(|own| own.until_ms >= pause.until_ms);
             (!is_paused)
@@ -349,6 +345,45 @@ fn of_encryption(view: &dyn View, decided: &EncryptionRow) -> Lack {
     let steps: Vec<String> = steps.iter().flatten().map(|step| format!("portolan cluster encryption {step}")).collect();
     let text = format!("encrypt with the master key {}", decided.master_key);
     Ok((!steps.is_empty()).then(|| (text, Remedy::Manual(steps.join(" && ")))))
+}
+
+fn of_hold(view: &dyn View, (repo, digest): (&RepoName, &Digest), name: &str, hold: &HoldRow) -> Lack {
+    let Some(place) = stored_place(view, repo, digest)? else { return Ok(None) };
+    let is_held =
+        holds(view, &place)?.iter().any(|(other, row)| other == name && !is_before(row.until_ms, hold.until_ms));
+
+    let text = format!("hold {repo}@{digest} as {name}");
+    let command =
+        DeletionCommand::Hold { repo: repo.clone(), digests: vec![*digest], name: name.to_owned(), hold: hold.clone() };
+    Ok((!is_held).then(|| (text, deletion(command))))
+}
+
+/// Only an operator can narrow a downstream again, because the command that sets it also replaces its login.
+fn of_downstream(view: &dyn View, prefix: &RepoPrefix, name: &str, decided: Option<&DownstreamSelection>) -> Lack {
+    let name = DownstreamName { prefix: prefix.clone(), name: name.to_owned() };
+    if !sends_more(view, &name, decided)? {
+        return Ok(None);
+    }
+
+    let Some(DownstreamSelection { only, tags, ignores_residency }) = decided else {
+        let text = format!("remove the downstream {name}");
+        let command = Command::Downstream(Box::new(DownstreamCommand::Remove(name)));
+        return Ok(Some((text, Remedy::Command(Box::new(command)))));
+    };
+    let mut command = format!("portolan downstream set {} {}{}", prefix.as_argument(), name.name, only_option(only));
+    command.extend(tags.iter().map(|tags| format!(" --tags '{tags}'")));
+    command.extend((!ignores_residency).then_some(" --respect-never-outside"));
+    Ok(Some((format!("narrow the downstream {name}"), Remedy::Manual(command))))
+}
+
+fn of_upstream(view: &dyn View, prefix: &RepoPrefix, only: &[String]) -> Lack {
+    let place = prefix.as_argument();
+    let command = format!("portolan upstream set {place}{}", only_option(only));
+    Ok(fetches_more(view, prefix, only)?.then(|| (format!("narrow the upstream of {place}"), Remedy::Manual(command))))
+}
+
+fn only_option(globs: &[String]) -> String {
+    if globs.is_empty() { String::new() } else { format!(" --only '{}'", globs.join(",")) }
 }
 
 fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {

@@ -138,6 +138,25 @@ pub enum Decision {
         principal: PrincipalId,
         epoch: u64,
     },
+    /// What a downstream receives; `None` if it was removed. Level 6.
+    Downstream {
+        prefix: RepoPrefix,
+        name: String,
+        selection: Option<DownstreamSelection>,
+    },
+    /// The globs for the repositories that an upstream supplies; empty for all. Level 6.
+    UpstreamSelection {
+        prefix: RepoPrefix,
+        only: Vec<String>,
+    },
+}
+
+/// The fields of a [`crate::downstream::DownstreamRow`] that keep images from another registry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownstreamSelection {
+    pub only: Vec<String>,
+    pub tags: Option<TagPattern>,
+    pub ignores_residency: bool,
 }
 
 impl Decision {
@@ -160,6 +179,8 @@ impl Decision {
             Self::TokenKeyRotation => "token-keys".to_owned(),
             Self::AuthorityRotation => "authority".to_owned(),
             Self::Webhook { name, .. } => format!("webhook {name}"),
+            Self::Downstream { prefix, name, .. } => format!("downstream {name} {}", prefix.as_str()),
+            Self::UpstreamSelection { prefix, .. } => format!("upstream {}", prefix.as_str()),
             Self::Signer { name, .. } => format!("signer {name}"),
             Self::Gate { prefix, .. } => format!("gate {prefix}"),
             Self::Quarantine { prefix, image, .. } => format!("quarantine {prefix}@{image}"),

@@ -6,6 +6,7 @@ use portolan_meta::command::{
     PutManifest, RecoveryCommand,
 };
 use portolan_meta::decisions::{Remedy, inferred, lacking, undone, unknown};
+use portolan_meta::downstream::{DownstreamCommand, DownstreamName, DownstreamRow, downstreams};
 use portolan_meta::family::Family;
 use portolan_meta::founding::INDEX_GAP;
 use portolan_meta::gate::{GateChange, GateCommand, GateRequirement, GateRow, QuarantineRow, SignerName, SignerTrust};
@@ -20,6 +21,7 @@ use portolan_meta::row::{
     RetentionRule, Role,
 };
 use portolan_meta::tag_pattern::TagPattern;
+use portolan_meta::upstream::{UpstreamChange, UpstreamRow};
 use portolan_meta::view::View;
 use portolan_meta::{access, key, query, recovery};
 use portolan_oci::Digest;
@@ -384,4 +386,43 @@ fn tokens_stay_revoked_if_a_recovery_loses_both_the_disabling_and_the_enabling()
 
     assert_eq!(recovered.repeat(&lost), ["revoke the tokens of alice"]);
     assert_eq!(epoch(&recovered), epoch(&lost));
+}
+
+#[test]
+fn a_removed_downstream_stays_removed_and_narrower_selections_are_named() {
+    let name = |name: &str| DownstreamName { prefix: prefix("team"), name: name.to_owned() };
+    let downstream = |which: &str, tags: Option<&str>| {
+        let tags = tags.map(|tags| TagPattern::parse(tags).unwrap());
+        let row = Box::new(DownstreamRow { name: name(which), tags, ..DownstreamRow::default() });
+        Command::Downstream(Box::new(DownstreamCommand::Set { row, credentials: None, expected: None }))
+    };
+    let cache = |only: &[&str]| {
+        let only = only.iter().map(|glob| (*glob).to_owned()).collect();
+        let row = Box::new(UpstreamRow { prefix: prefix("hub"), only, ..UpstreamRow::default() });
+        let change = UpstreamChange::Set { row, credentials: None, expected: None, respects_residency: false };
+        Command::Upstream { prefix: prefix("hub"), change: Box::new(change) }
+    };
+    let expected = [
+        r#"narrow the downstream "customer" of "team""#,
+        r#"remove the downstream "former" of "team""#,
+        "narrow the upstream of hub",
+    ];
+
+    for (level, lacking) in [(5, &[][..]), (6, &expected[..])] {
+        let mut lost = History::new(level);
+        lost.run([downstream("customer", None), downstream("former", None), downstream("all", Some("v*")), cache(&[])]);
+        let mut recovered = History { index: INDEX_GAP, ..lost.clone() };
+        lost.run([
+            downstream("customer", Some("v*")),
+            Command::Downstream(Box::new(DownstreamCommand::Remove(name("former")))),
+            downstream("all", None),
+            cache(&["library/*"]),
+        ]);
+
+        assert_eq!(recovered.repeat(&lost), lacking, "level {level}");
+        assert_eq!(downstreams(&recovered.state).unwrap().len(), if level == 6 { 2 } else { 3 });
+
+        recovered.run([downstream("customer", Some("v*")), cache(&["library/*"])]);
+        assert_eq!(recovered.repeat(&lost), [""; 0], "the operator has repeated the rest");
+    }
 }
