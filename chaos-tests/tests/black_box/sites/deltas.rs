@@ -1,6 +1,6 @@
 //! Deltas from a hub to its sites.
 
-use super::{APP, Fleet, run};
+use super::{APP, Fleet, output_of};
 use crate::deltas::{OUTCOMES, version};
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::Cluster;
@@ -115,7 +115,9 @@ async fn only_a_proposed_base_that_the_repository_shows_gives_a_delta() -> Resul
     let rest = get(&base, whole.headers()["etag"].to_str()?).await?;
     assert!(whole.status() == 200 && rest.status() == 206 && whole.headers()["cache-control"] == "private, no-store");
     assert!(whole.bytes().await?[10..] == rest.bytes().await?);
-    run(&hub, "image purge fleet/app:v1 --reason leak --yes").await?;
+
+    let purge = output_of(&hub, "image purge fleet/app:v1 --reason leak --yes").await?;
+    assert!(purge.code == Some(1) && purge.stderr.contains("other repositories"), "{}", purge.stderr);
     assert!(!is_delta(&base).await?, "a purged base");
     Ok(())
 }
