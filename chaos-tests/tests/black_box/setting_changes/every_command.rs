@@ -85,7 +85,7 @@ const COMMANDS: &[SetCommand] = &[
     SetCommand {
         subject: "repo set team",
         first: "--copies 1 --immutable v* --quota 1GB --restore 9d",
-        changes: &[["--immutable r*", "--immutable v*", "v* -> r*"], ["--restore 8d", "--restore 9d", "-> 8d"]],
+        changes: &[["--immutable r*", "--immutable v*", "v* -> r*"], ["--restore 8d", "--restore 9d", "9 d -> 8 d"]],
     },
     SetCommand {
         subject: "bandwidth set",
@@ -173,7 +173,7 @@ impl SetScene {
             if output.code == Some(0) {
                 assert_eq!(changes(&self.run(line).await?), [""; 0], "{line} was lost");
             } else {
-                assert!(output.stderr.contains("PRECONDITION_FAILED"), "{line}: {}", output.stderr);
+                assert!(output.code == Some(1) && output.stderr.contains(" changed "), "{line}: {}", output.stderr);
             }
         }
         Ok(())
