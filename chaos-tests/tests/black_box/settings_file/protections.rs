@@ -31,6 +31,10 @@ async fn the_end_of_an_inherited_protection_needs_a_confirmation() -> Result<()>
     }
     managed.run("repo set team/h --immutable v*,stable --restore 90d --retention expire~pr-*~older~1d").await?;
 
+    managed.run("repo set own --never-outside eu").await?;
+    assert_eq!(managed.output("repo set own --regions eu").await?.code, Some(2));
+    managed.run("repo set own --regions eu --yes").await?;
+
     managed.save("file", "version = 1\nprefixes.'team/i'.restore = '1d'")?;
     assert_eq!(managed.output("settings apply file").await?.code, Some(2));
     managed.run("settings apply file --yes").await.map(drop)

@@ -11,7 +11,7 @@ use super::terminal::{Colour, align_right, paint, print_line, print_report, prin
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{BelowPrefixArgs, RepoSetArgs, RepoShowArgs};
 use crate::client::{NodeClient, ReportResponse};
-use approval::{confirm_ends, repeat_if_outdated};
+use approval::{confirm_placement, repeat_if_outdated};
 use comfy_table::Table;
 use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
 use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
@@ -122,7 +122,7 @@ async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), Command
     let is_dry_run = args.lifecycle.dry_run;
     let mut placed = preview_placement(client, args).await?;
     if let Some(preview) = placed.as_ref().filter(|_| !is_dry_run && !args.lifecycle.yes) {
-        confirm_ends(&preview.data.ended_protections)?;
+        confirm_placement(&preview.data)?;
     }
 
     let changed = lifecycle::set(client, args).await?.data;
@@ -168,7 +168,7 @@ async fn set_placement(
             && replacement.may_end_protection()
             && let Some(preview) = replacement.send(client, args, true).await?
         {
-            confirm_ends(&preview.data.ended_protections)?;
+            confirm_placement(&preview.data)?;
         }
         replacement.send(client, args, false).await
     })

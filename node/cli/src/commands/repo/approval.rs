@@ -3,7 +3,9 @@
 
 use crate::client::ClientError;
 use crate::commands::terminal::require_confirmation;
+use portolan_meta::policy::Regions;
 use portolan_process::error::CommandError;
+use portolan_registry::SettingsChange;
 use portolan_registry::protections::EndedProtection;
 
 /// In each round one of the concurrent commands succeeds, so this many may run at once.
@@ -19,6 +21,22 @@ pub(super) fn confirm_ends(ended: &[EndedProtection]) -> Result<(), CommandError
         eprintln!("this ends an inherited protection: {protection}");
     }
     require_confirmation("Make this change?")
+}
+
+/// Also asks if a list in `--regions` replaces the prefix's own `--never-outside`: unlike `--regions all`, it does not
+/// look like the end of a restriction.
+pub(super) fn confirm_placement(change: &SettingsChange) -> Result<(), CommandError> {
+    let was_restricted = matches!(change.before.regions, Some(Regions::NeverOutside(_)));
+    if was_restricted && matches!(change.settings.regions, Some(Regions::Only(_))) {
+        eprintln!(
+            "--regions ends the --never-outside of {}, so any region may cache its blobs",
+            change.prefix.as_argument()
+        );
+        if change.ended_protections.is_empty() {
+            return require_confirmation("Make this change?");
+        }
+    }
+    confirm_ends(&change.ended_protections)
 }
 
 /// Repeats a change that reads the settings and writes them back, while other clients change them in between.
