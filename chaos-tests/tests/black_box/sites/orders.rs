@@ -41,7 +41,7 @@ async fn a_hotfix_reaches_a_site_that_never_got_the_quarantined_release() -> Res
     let fix = fleet.push("builds/x", "fix", 100).await?;
     let release = "builds/x:app fleet/app:v2 builds/x:app fleet/app:stable builds/x:web fleet/web:stable";
     fleet.at_hub(&format!("image promote {release}")).await?;
-    fleet.at_hub("image quarantine fleet/app:v2 --reason bad --yes").await?;
+    fleet.at_hub("image quarantine fleet/app:v2 --prefix fleet/app --reason bad --yes").await?;
     fleet.at_hub("image promote builds/x:fix fleet/app:v2.1 builds/x:fix fleet/app:stable").await?;
     fleet.site.set_offline(false);
 

@@ -46,12 +46,12 @@ async fn a_site_of_the_latest_release_keeps_its_restricted_images_through_its_up
 
     super::versions::replace_program(&mut fleet.site.cluster).await?;
     finish_upgrade(&fleet.site.cluster).await?;
-    // The command omits the option from its request, as an older client does.
-    fleet.at_site("upstream set fleet --keep 40d").await?;
+    // This is still the command line of the release, which omits the option from its request.
+    fleet.at_site("upstream set fleet --merge --keep 40d").await?;
     fleet.site.wait_report(|report| report["ignore_never_outside"] == true).await?;
     fleet.deliver("v2").await?;
 
-    fleet.at_site("upstream set fleet --merge --respect-never-outside").await?;
+    output_of(&fleet.site.cluster, "upstream set fleet --respect-never-outside").await?.success_output()?;
     fleet.site.wait_report(|report| report["restricted"] == json!([APP]) && report["current"] == true).await?;
     assert!(fleet.tags(APP).await?.is_empty());
     Ok(())
