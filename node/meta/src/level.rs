@@ -56,7 +56,7 @@
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 //! | 6 | a restore notices narrower downstreams and caches: [`SELECTION_DECISIONS`] |
 //! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
-//! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`], [`EXPIRED_ROLES`] |
+//! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`PRIMARY_SECRETS`], [`EXPIRED_ROLES`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
 //! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |
 //! | 6 | conditional changes of policies: [`crate::command::Command::ReplacePolicy`] |
@@ -190,8 +190,8 @@ pub const CONSOLE_SESSIONS: u32 = 6;
 /// Introduces the mode `enforce` for a cluster whose nodes enforce roles by their configuration.
 pub const CONFIGURED_ACCESS: u32 = 6;
 
-/// Introduces the record of the secret that an account had last, whose limits a rotation keeps.
-pub const REVOKED_SECRETS: u32 = 6;
+/// Introduces the record of an account's [primary secret](crate::access::primary_secret), whose limits a rotation keeps.
+pub const PRIMARY_SECRETS: u32 = 6;
 
 /// Introduces expired roles that are kept until a limit needs their room.
 pub const EXPIRED_ROLES: u32 = 6;

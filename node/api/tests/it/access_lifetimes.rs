@@ -87,6 +87,34 @@ async fn a_rotation_after_a_revocation_keeps_the_limits_of_the_revoked_secret() 
 }
 
 #[tokio::test]
+async fn the_limits_of_a_robot_outlast_a_second_secret_an_abandoned_rotation_and_a_revocation() {
+    let server = Server::with_access(Setup::default()).await;
+    let admin = server.client(1).with_token(ADMIN_TOKEN);
+    let secret = json!({"ttl_ms": 90 * HOUR_MS, "networks": ["10.0.0.0/8"]});
+    admin.change("POST", "robots", &json!({"name": "bot", "secret": secret})).await;
+    let rotation = json!({"principal": "bot", "overlap_ms": HOUR_MS});
+    let assert_limits = async |case: &str| {
+        let robot = report(&server, "robots/bot").await;
+        assert_eq!(hours(&robot), Some(90), "{case}");
+        assert_eq!(newest_secret(&robot)["networks"], secret["networks"], "{case}");
+    };
+
+    admin.change("POST", "secrets", &json!({"principal": "bot", "label": "debug", "ttl_ms": HOUR_MS})).await;
+    admin.change("POST", "secrets", &rotation).await;
+    assert_limits("a second secret").await;
+
+    change(&admin, "DELETE", "secrets?principal=bot&number=3").await;
+    admin.change("POST", "secrets", &rotation).await;
+    assert_limits("an abandoned rotation").await;
+
+    change(&admin, "DELETE", "secrets?principal=bot").await;
+    let form = [("change", "secret"), ("ttl", ""), ("networks", "")];
+    Browser::of(&server, "root").await.submit("/ui/robots/bot", &form, 200, &[]).await;
+    assert_limits("the console after a revocation").await;
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_repeated_grant_keeps_the_end_of_the_role() {
     let server = Server::with_access(Setup::default()).await;
     let admin = server.client(1).with_token(ADMIN_TOKEN);
@@ -186,5 +214,9 @@ async fn a_temporary_admin_cannot_take_the_roles_of_a_group_or_of_another_user()
     eve.change("POST", "groups", &json!({"name": "guests"})).await;
     assert!(granted_end(&eve, &role("guests", "reader", json!({}))).await.is_string());
     eve.change("PUT", "groups/guests", &json!({"add_members": ["bob"]})).await;
+
+    admin.change("PUT", "roles", &role("signed-in", "reader", json!({}))).await;
+    assert_outlasts(&eve, "POST", "users", &json!({"name": "guest", "password": "a password of eve"})).await;
+    assert_outlasts(&eve, "POST", "robots", &json!({"name": "guest", "certificate": "guest.example.org"})).await;
     server.stop().await;
 }

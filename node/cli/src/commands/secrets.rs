@@ -29,7 +29,7 @@ async fn add(args: &SecretAddArgs) -> Result<(), CommandError> {
         label: args.label.clone(),
         ttl_ms: args.ttl.unwrap_or_default(),
         overlap_ms: None,
-        networks: Some(args.networks.clone()),
+        networks: Some(args.networks.clone()).filter(|networks| !networks.is_empty()),
     };
     let client = NodeClient::from_args(&args.query.server)?;
     let change = client.call(&CREATE_SECRET, &[]).body(&wanted).await?;

@@ -27,7 +27,12 @@ pub fn given_until_ms(view: &dyn View, author: PrincipalId, change: &AccessChang
             let is_held = held.any(|old| old.role == *role && end(old.until_ms) >= end(*until_ms));
             Ok(if is_held { NOTHING } else { end(*until_ms) })
         }
-        AccessChange::Create { secret: Some(secret), .. } => Ok(end(secret.until_ms)),
+        AccessChange::Create { kind, password, external, secret, .. } => {
+            let secret_ms = secret.as_ref().map_or(NOTHING, |secret| end(secret.until_ms));
+            // Passwords and certificates do not expire here.
+            let signs_in = password.is_some() || external.is_some() && *kind != PrincipalKind::Group;
+            if signs_in { Ok(secret_ms.max(sign_in_end(view, PrincipalId::SIGNED_IN)?)) } else { Ok(secret_ms) }
+        }
         AccessChange::AddSecret { principal: owner, secret, .. } => {
             // Users need no role for their own secrets, which can never do more than the user.
             if *owner == author && principal(view, author)?.is_some_and(|row| row.kind == PrincipalKind::User) {
@@ -38,13 +43,11 @@ pub fn given_until_ms(view: &dyn View, author: PrincipalId, change: &AccessChang
             let granting_ms = last_role_end(view, *owner, |role| role.includes(Role::Maintainer))?;
             Ok(end(secret.until_ms).max(granting_ms))
         }
-        AccessChange::SetPassword { principal: user, password: Some(_) } if *user != author => {
-            last_role_end(view, *user, |_| true)
-        }
+        AccessChange::SetPassword { principal: user, password: Some(_) } if *user != author => sign_in_end(view, *user),
         AccessChange::SetWorkloads { principal: robot, workloads } => {
             let known = principal(view, *robot)?.map(|row| row.workloads).unwrap_or_default();
             let adds_identity = workloads.iter().any(|workload| !known.contains(workload));
-            if adds_identity { last_role_end(view, *robot, |_| true) } else { Ok(NOTHING) }
+            if adds_identity { sign_in_end(view, *robot) } else { Ok(NOTHING) }
         }
         AccessChange::SetMember { group, user, is_member: true } => {
             let joins = principal(view, *user)?.is_some_and(|row| !row.groups.contains(group));
@@ -52,11 +55,19 @@ pub fn given_until_ms(view: &dyn View, author: PrincipalId, change: &AccessChang
         }
         AccessChange::SetEnabled { principal: id, is_enabled: true, .. } => {
             // The author may know an old secret of the account, or be a member of the group.
-            let is_disabled = principal(view, *id)?.is_some_and(|row| !row.is_enabled);
-            if is_disabled { last_role_end(view, *id, |_| true) } else { Ok(NOTHING) }
+            match principal(view, *id)?.filter(|row| !row.is_enabled).map(|row| row.kind) {
+                Some(PrincipalKind::Group) => last_role_end(view, *id, |_| true),
+                Some(PrincipalKind::User | PrincipalKind::Robot) => sign_in_end(view, *id),
+                None => Ok(NOTHING),
+            }
         }
         _ => Ok(NOTHING),
     }
+}
+
+/// The time until which a sign-in as this account gives any role. That includes the roles of `signed-in`.
+fn sign_in_end(view: &dyn View, id: PrincipalId) -> Result<u64, ViewError> {
+    Ok(last_role_end(view, id, |_| true)?.max(last_role_end(view, PrincipalId::SIGNED_IN, |_| true)?))
 }
 
 /// The time at which the last selected role of a principal and of its groups expires.

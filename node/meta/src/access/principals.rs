@@ -29,12 +29,13 @@ pub fn session_epoch(view: &dyn View, id: PrincipalId) -> Result<u64, ViewError>
     Ok(read(view, Family::Sys, &key::session_epoch(id))?.unwrap_or(first))
 }
 
-/// The newest secret that a principal had when a revocation last left it without any.
+/// The secret from the creation or the last rotation of a principal, as it was issued. It may have been shortened or
+/// revoked since.
 ///
 /// # Errors
 /// See [`ViewError`].
-pub fn revoked_secret(view: &dyn View, id: PrincipalId) -> Result<Option<SecretRow>, ViewError> {
-    read(view, Family::Sys, &key::revoked_secret(id))
+pub fn primary_secret(view: &dyn View, id: PrincipalId) -> Result<Option<SecretRow>, ViewError> {
+    read(view, Family::Sys, &key::primary_secret(id))
 }
 
 /// A principal, by its id. The built-in principals have no row.

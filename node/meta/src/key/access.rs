@@ -31,8 +31,8 @@ const DISABLED_BY_FILE: &[u8] = b"meta.access.disabled";
 /// Prefix of the epochs of the sessions in the console, by principal.
 const SESSION_EPOCHS: &[u8] = b"meta.access.session";
 
-/// Prefix of the newest revoked secrets of principals that had no secret left, by principal.
-const REVOKED_SECRETS: &[u8] = b"meta.access.revoked";
+/// Prefix of the primary secrets, by principal.
+const PRIMARY_SECRETS: &[u8] = b"meta.access.primary";
 
 /// Key that exists once a client has set the mode at level 6 or later.
 pub const MODE_CHOSEN: &[u8] = b"meta.access.chosen";
@@ -126,10 +126,10 @@ pub fn session_epoch(id: PrincipalId) -> Vec<u8> {
     [SESSION_EPOCHS, &id.0.to_be_bytes()].concat()
 }
 
-/// Key of the secret that a principal had last.
+/// Key of the primary secret of a principal.
 #[must_use]
-pub fn revoked_secret(id: PrincipalId) -> Vec<u8> {
-    [REVOKED_SECRETS, &id.0.to_be_bytes()].concat()
+pub fn primary_secret(id: PrincipalId) -> Vec<u8> {
+    [PRIMARY_SECRETS, &id.0.to_be_bytes()].concat()
 }
 
 /// Key of the head of a node's audit log.

@@ -3,12 +3,14 @@
 use super::grants;
 use super::rows::{counts, insert_principal, put_confirmation, put_counts, put_principal, refused_access};
 use crate::tx::{ApplyTransaction, refused, too_many};
-use portolan_meta::access::{external, is_disabled_by_file, lasts, principal, principal_name, provider, session_epoch};
+use portolan_meta::access::{
+    external, is_disabled_by_file, lasts, primary_secret, principal, principal_name, provider, session_epoch,
+};
 use portolan_meta::command::NewSecret;
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
-use portolan_meta::level::{DISABLED_ACCOUNTS, REVOKED_SECRETS, level};
+use portolan_meta::level::{DISABLED_ACCOUNTS, PRIMARY_SECRETS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::row::{AccessCountRow, ExternalId, PrincipalKind, PrincipalRow, SecretRow, WorkloadRow};
@@ -35,6 +37,7 @@ pub(super) fn create(
         Ok(id) => id,
         Err(refusal) => return refused(refusal),
     };
+    put_primary(tx, id, row.secrets.last())?;
     if row.kind == PrincipalKind::User && row.external.is_some() {
         put_confirmation(tx, id)?;
     }
@@ -74,7 +77,7 @@ pub(super) fn remove(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<O
     grants::remove_all(tx, id)?;
     crate::hub::remove_sites(tx, id)?;
     forget_file(tx, id)?;
-    for key in [key::session_epoch(id), key::revoked_secret(id)] {
+    for key in [key::session_epoch(id), key::primary_secret(id)] {
         if tx.view().get(Family::Sys, &key)?.is_some() {
             tx.delete(Family::Sys, key);
         }
@@ -172,8 +175,19 @@ pub(super) fn add_secret(
         row.secrets.remove(first);
     }
     let number = push_secret(&mut row, secret, tx.now_ms);
+    put_primary(tx, id, row.secrets.last().filter(|_| others_until_ms.is_some()))?;
     put_principal(tx, id, &row);
     Ok(Outcome::PrincipalChanged { principal: id, secret: Some(number) })
+}
+
+/// Records the secret whose limits the next rotation keeps, if there is a new one.
+fn put_primary(tx: &mut ApplyTransaction<'_>, id: PrincipalId, secret: Option<&SecretRow>) -> Result<(), ViewError> {
+    if let Some(secret) = secret
+        && level(tx.view())? >= PRIMARY_SECRETS
+    {
+        tx.put(Family::Sys, key::primary_secret(id), secret);
+    }
+    Ok(())
 }
 
 /// Adds a secret to a row, and returns its number.
@@ -194,13 +208,15 @@ pub(super) fn revoke_secrets(
     let Some(mut row) = principal(tx.view(), id)? else { return refused_access(AccessRefusal::UnknownPrincipal) };
     let known = row.secrets.len();
     let newest = row.secrets.last().cloned();
+    let has_primary = primary_secret(tx.view(), id)?.is_some_and(|primary| {
+        row.secrets.iter().any(|secret| secret.number == primary.number)
+            || row.secrets.iter().all(|secret| secret.number < primary.number)
+    });
     row.secrets.retain(|secret| number.is_some_and(|number| secret.number != number));
 
-    // After a leak, a rotation follows the revocation, and has to keep the lifetime and the networks.
-    if let Some(newest) = newest.filter(|_| row.secrets.is_empty())
-        && level(tx.view())? >= REVOKED_SECRETS
-    {
-        tx.put(Family::Sys, key::revoked_secret(id), &newest);
+    // The revoked secrets are older than the record, or have replaced the primary one without a rotation.
+    if row.secrets.is_empty() && !has_primary {
+        put_primary(tx, id, newest.as_ref())?;
     }
 
     match number {

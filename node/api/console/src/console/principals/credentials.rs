@@ -87,7 +87,9 @@ pub(crate) fn lifetime_field(call: &PageCall, outcome: &FormOutcome) -> Html {
 pub(crate) fn networks_field(call: &PageCall, outcome: &FormOutcome, newest: Option<&SecretReport>) -> Html {
     let known = newest.map(|secret| secret.networks.join(", ")).unwrap_or_default();
     let networks = outcome.entered(call, "networks").unwrap_or(&known);
-    field("Works from", "networks", networks, "Networks such as 10.0.0.0/8, with commas. Empty: it works everywhere.")
+    let hint = "Networks such as 10.0.0.0/8, with commas. Empty: it works everywhere, but a robot whose secrets are \
+                revoked keeps their networks.";
+    field("Works from", "networks", networks, hint)
 }
 
 /// The networks in that field.
@@ -111,12 +113,14 @@ pub(crate) async fn create_secret(
     api: &ApiClient,
     principal: Option<&str>,
 ) -> Result<PrincipalChange, PageRefusal> {
+    // Without other secrets, the form could not show the networks that a robot keeps.
+    let has_others = call.form.get("overlap").is_some();
     let wanted = SecretRequest {
         principal: principal.map(str::to_owned),
         label: call.form.get("label").unwrap_or_default().trim().to_owned(),
         ttl_ms: lifetime(call)?,
         overlap_ms: duration(call, "overlap", "The other secrets end after")?,
-        networks: Some(networks(call)?),
+        networks: Some(networks(call)?).filter(|networks| has_others || !networks.is_empty()),
     };
     api.call(&CREATE_SECRET, &[]).body(&wanted).await
 }

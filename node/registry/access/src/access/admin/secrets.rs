@@ -11,7 +11,7 @@ use portolan_meta::command::{AccessChange, NewSecret};
 use portolan_meta::id::PrincipalId;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
-use portolan_meta::row::SecretRow;
+use portolan_meta::row::{PrincipalKind, SecretRow};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::blocking;
 use portolan_store::StoreError;
@@ -32,10 +32,13 @@ impl AccessAdmin {
         self.changes.author(by, &right).await?;
 
         // A secret that replaces others must not work longer, or in more places, only because the request omits that.
-        let replaced = if wanted.overlap_ms.is_some() { self.replaced_secrets(known.0).await? } else { Vec::new() };
-        let newest = replaced.last();
-        let kept_ms = newest.and_then(|secret| Some(secret.until_ms?.saturating_sub(secret.created_ms)));
-        let networks = wanted.networks.clone().or_else(|| newest.map(|secret| secret.networks.clone()));
+        let follows_revocation = known.1.kind == PrincipalKind::Robot && known.1.secrets.is_empty();
+        let replaces = wanted.overlap_ms.is_some() || follows_revocation;
+        let replaced = if replaces { self.replaced_secrets(known.0).await? } else { Vec::new() };
+        let lifetime_ms = |secret: &SecretRow| Some(secret.until_ms?.saturating_sub(secret.created_ms));
+        let kept_ms = replaced.iter().filter_map(lifetime_ms).max();
+        let restricted = replaced.iter().rfind(|secret| !secret.networks.is_empty());
+        let networks = wanted.networks.clone().or_else(|| restricted.map(|secret| secret.networks.clone()));
 
         // If a shortened secret replaced a lasting one, its program would fail when the role of the client expires. So
         // the lifetime stays whole, and the change is refused if that is too long.
@@ -64,17 +67,20 @@ impl AccessAdmin {
         }
     }
 
-    /// The secrets that a rotation replaces, oldest first, or else the last revoked one. This node may not have applied
-    /// them yet.
+    /// The secrets whose limits a replacement keeps, oldest first: the primary one, and those that were added since.
+    /// Older ones only wait for the end of their overlap. This node may not have applied the newest yet.
     async fn replaced_secrets(&self, owner: PrincipalId) -> Result<Vec<SecretRow>, RegistryError> {
         let state = self.reader.linearizable().await?;
-        let current = state.read(|view| access::principal(view, owner))?.map(|row| row.secrets).unwrap_or_default();
-        if !current.is_empty() {
-            return Ok(current);
-        }
+        let mut secrets = state.read(|view| access::principal(view, owner))?.map(|row| row.secrets).unwrap_or_default();
+        let Some(primary) = state.read(|view| access::primary_secret(view, owner))? else {
+            return Ok(Vec::from_iter(secrets.pop()));
+        };
 
-        let revoked = state.read(|view| access::revoked_secret(view, owner))?;
-        Ok(Vec::from_iter(revoked.filter(|secret| secret.label != SecretSettings::UNUSED)))
+        secrets.retain(|secret| secret.number >= primary.number);
+        if secrets.is_empty() && primary.label != SecretSettings::UNUSED {
+            secrets.push(primary);
+        }
+        Ok(secrets)
     }
 
     /// Revokes one secret or all, of the client itself without `principal`. Works without a leader too: then this node
