@@ -107,12 +107,14 @@ async fn an_operator_closes_an_open_cluster() -> Result<()> {
 }
 
 /// Commands in the order in which they run while a node is down, each with its exit code.
-const WHILE_A_NODE_IS_DOWN: [(&str, i32); 25] = [
+const WHILE_A_NODE_IS_DOWN: [(&str, i32); 27] = [
     ("robot add ci --role reader:team", 0),
+    ("role grant team ci writer --ttl 2h", 0),
     ("role grant team ci writer", 0),
+    ("role grant team ci writer --ttl 1h", 1),
     ("role revoke team ci writer", 1),
     ("role apply roles.json --prune team", 1),
-    ("robot rotate ci --overlap 1h", 0),
+    ("robot rotate ci --overlap 1h", 1),
     ("robot rotate ci --json", 1),
     ("secret rm ci 3", 1),
     ("robot revoke ci", 1),

@@ -171,9 +171,7 @@ async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
     let change = client.call(&CREATE_SECRET, &[]).body(&wanted).await?;
     print_warnings(&change.data.warnings);
     print_result(&args.query, &change, |change| render::rotated(change, args.overlap.is_some()))?;
-
-    // During an overlap, every node is meant to accept the old secrets.
-    if wanted.overlap_ms == Some(0) { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
+    require_confirmed(&change.data.unconfirmed)
 }
 
 async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {

@@ -7,6 +7,7 @@ use crate::request::NodeRequest;
 use futures::future::join_all;
 use portolan_process::error::CommandError;
 use portolan_registry::{ClusterReport, PrincipalChange};
+use portolan_units::time::parse_moment;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -86,6 +87,12 @@ pub(super) fn require_confirmed(unconfirmed: &[String]) -> Result<(), CommandErr
         unconfirmed.join(", ")
     );
     Err(CommandError::NeedsAttention)
+}
+
+/// Whether a new end takes time away from a role. `None` is no end.
+pub(super) fn ends_earlier(old: Option<&str>, new: Option<&str>) -> bool {
+    let [old_ms, new_ms] = [old, new].map(|end| end.and_then(parse_moment).unwrap_or(u64::MAX));
+    new_ms < old_ms
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod texts;
 use super::admin_api::print_result;
 use super::formatting::minute;
 use super::paged_report::read_all;
-use super::revocation::{require_confirmed, unconfirmed};
+use super::revocation::{ends_earlier, require_confirmed, unconfirmed};
 use super::terminal::{Colour, paint, print_report, print_warnings, render_table, table};
 use crate::cli::{RoleCommand, RoleExplainArgs, RoleGrantArgs, RoleListArgs, RoleRevokeArgs};
 use crate::client::NodeClient;
@@ -43,9 +43,20 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
         ends_at: None,
     };
     let client = NodeClient::from_args(&args.query.server)?;
+    let mut known = Vec::new();
+    if matches!(wanted.ttl_ms, Lifetime::Millis(_)) {
+        let filters = [("prefix", args.prefix.as_str()), ("principal", args.principal.as_str())];
+        known = read_all(&client, &LIST_ROLES, &filters).await?.data.grants;
+        known.retain(|old| old.prefix == args.prefix.as_str() && old.role == args.role);
+    }
+
     let change = client.call(&GRANT_ROLE, &[]).body(&wanted).await?;
     print_warnings(&change.data.warnings);
-    print_result(&args.query, &change, render_granted)
+    print_result(&args.query, &change, render_granted)?;
+
+    let mut pairs = known.iter().zip(&change.data.grants);
+    let shortens = pairs.any(|(old, new)| ends_earlier(old.ends_at.as_deref(), new.ends_at.as_deref()));
+    if shortens { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
 }
 
 /// Grants a role in the whole cluster, and returns the sentence about it.

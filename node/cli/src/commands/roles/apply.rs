@@ -8,7 +8,7 @@ use crate::cli::RoleApplyArgs;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::now_ms;
 use crate::commands::paged_report::read_all;
-use crate::commands::revocation::{require_confirmed, unconfirmed};
+use crate::commands::revocation::{ends_earlier, require_confirmed, unconfirmed};
 use crate::commands::terminal::print_line;
 use futures::future::join_all;
 use portolan_api::endpoints::roles::{GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
@@ -71,6 +71,8 @@ struct WantedRole {
 struct RoleDifference<'a> {
     granted: Vec<&'a WantedRole>,
     revoked: Vec<GrantReport>,
+    /// Whether one of the granted roles gets an earlier end.
+    shortens: bool,
 }
 
 /// Grants the roles in a file that the cluster lacks, and may revoke others.
@@ -95,7 +97,7 @@ pub(super) async fn run(args: &RoleApplyArgs) -> Result<(), CommandError> {
     } else {
         format!("{}{}", difference.render(args.dry_run), unconfirmed(&silent, "decide by the previous roles"))
     })?;
-    if difference.revoked.is_empty() { Ok(()) } else { require_confirmed(&silent) }
+    if difference.shortens || !difference.revoked.is_empty() { require_confirmed(&silent) } else { Ok(()) }
 }
 
 /// Reads the roles, or says what is wrong with the text.
@@ -159,9 +161,11 @@ impl<'a> RoleDifference<'a> {
         let mut others: BTreeMap<[String; 3], GrantReport> =
             known.map(|grant| (key(&grant.prefix, &grant.principal, &grant.role), grant)).collect();
         let mut granted = Vec::new();
+        let mut shortens = false;
         for role in wanted.iter().filter(|role| lasts(role.request.ends_at.as_deref())) {
             let GrantRequest { prefix, principal, role: name, ends_at, .. } = &role.request;
             let known = others.remove(&key(prefix.as_str(), principal, name));
+            shortens |= known.as_ref().is_some_and(|known| ends_earlier(known.ends_at.as_deref(), ends_at.as_deref()));
             let end = ends_at.as_deref().map(parse_moment);
             if known.is_none_or(|known| known.ends_at.as_deref().map(parse_moment) != end) {
                 granted.push(role);
@@ -171,7 +175,7 @@ impl<'a> RoleDifference<'a> {
             let prefix = RepoPrefix::parse(&grant.prefix);
             prune.is_some_and(|prune| prefix.is_ok_and(|prefix| prune.contains(&prefix)))
         };
-        Self { granted, revoked: others.into_values().filter(is_pruned).collect() }
+        Self { granted, revoked: others.into_values().filter(is_pruned).collect(), shortens }
     }
 
     /// Makes the changes. Returns the names of the nodes that have not confirmed them.

@@ -10,6 +10,7 @@
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::plan::{SettingsPlan, upwards};
+use crate::commands::revocation::ends_earlier;
 use portolan_meta::limits::RESTORE_MS;
 use portolan_meta::policy::Policy;
 use portolan_registry::protections::duration_text;
@@ -62,6 +63,10 @@ impl SettingWrite {
             SettingKind::Access => new.and_then(|entry| entry.text("mode")).as_deref() == Some("enforce"),
             _ if old.is_none() => false,
             SettingKind::Provider => true,
+            SettingKind::Role(_) => {
+                let [before, after] = [old, new].map(|entry| entry.and_then(|entry| entry.text("ends_at")));
+                new.is_none() || ends_earlier(before.as_deref(), after.as_deref())
+            }
             _ => {
                 let [before, after] =
                     [old, new].map(|entry| entry.map(|entry| entry.list("identity")).unwrap_or_default());
