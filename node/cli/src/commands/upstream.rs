@@ -102,8 +102,8 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
         eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
     }
-    if let Some((tags, site)) = report.data.deselected.as_ref().zip(site) {
-        eprintln!("{}", describe_deselected(tags, site));
+    if let Some(tags) = &report.data.deselected {
+        eprintln!("warning: {}", describe_deselected(tags, site));
     }
     if site.is_some() && (args.tags.is_some() || !args.only.is_empty() || has_new_source) {
         warn_about_selection(&client, prefix).await;
@@ -121,7 +121,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
-    finish(&args.query, &report.json, &lines, true)
+    finish(&args.query, &report.json, &lines, site.is_some() || report.data.deselected.is_none())
 }
 
 /// The node keeps an omitted value. Only a cluster that has finished its upgrade accepts one.
@@ -144,12 +144,20 @@ async fn warn_about_gates(client: &NodeClient, prefix: &str, is_site: bool) {
     }
 }
 
-fn describe_deselected(DeselectedTags { count, names }: &DeselectedTags, site: &UpstreamReport) -> String {
-    let mut text = format!(
-        "warning: the site no longer selects {}; each stays for {} from now or from its last pull:",
-        counted(*count as u64, "stored tag"),
-        duration_text(site.keep_ms.unwrap_or_default())
+/// Names the stored tags that a change leaves out. Without `site`, they are those of a cache.
+pub(super) fn describe_deselected(
+    DeselectedTags { count, names }: &DeselectedTags,
+    site: Option<&UpstreamReport>,
+) -> String {
+    let tags = counted(*count as u64, "stored tag");
+    let mut text = site.map_or_else(
+        || format!("the cache still serves {tags} that --only now excludes; remove each with `portolan image rm`:"),
+        |site| {
+            let keep = duration_text(site.keep_ms.unwrap_or_default());
+            format!("the site no longer selects {tags}; each stays for {keep} from now or from its last pull:")
+        },
     );
+
     text.extend(names.iter().take(NAMED_TAGS).map(|name| format!("\n  {name}")));
     if *count > NAMED_TAGS {
         text.push_str(&format!("\n  and {} more", count - NAMED_TAGS));

@@ -149,7 +149,7 @@ impl Upstreams {
         old: Option<UpstreamRow>,
         new: UpstreamRow,
     ) -> Result<Option<DeselectedTags>, RegistryError> {
-        let Some(old) = old.filter(|old| old.follow.is_some()) else { return Ok(None) };
+        let Some(old) = old.filter(|old| !old.migrates && !new.migrates) else { return Ok(None) };
         let state = self.node.state.reader.local();
         Ok(self.node.state.long_reads.run(move || state.read(|view| deselected(view, &old, &new))).await??)
     }

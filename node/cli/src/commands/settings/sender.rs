@@ -7,6 +7,7 @@ use super::steps::SettingWrite;
 use crate::cli::identity;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::counted;
+use crate::commands::upstream::describe_deselected;
 use crate::endpoint_request::EndpointRequest;
 use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_api::endpoints::access::SET_ACCESS;
@@ -121,7 +122,11 @@ impl SettingSender<'_> {
             }
             SettingKind::Signer => drop(self.call(&SET_SIGNER).body(&requests::signer(entry)).await?),
             SettingKind::Upstream => {
-                effects.secrets = self.call(&SET_UPSTREAM).body(&requests::upstream(entry)).await?.data.changed;
+                let wanted = requests::upstream(entry);
+                let report = self.call(&SET_UPSTREAM).body(&wanted).await?.data;
+                let still_served = report.deselected.filter(|_| wanted.follow != Some(true));
+                effects.warnings.extend(still_served.map(|tags| describe_deselected(&tags, None)));
+                effects.secrets = report.changed;
             }
             SettingKind::Prefix => return self.set_prefix(entry).await,
             SettingKind::Gate => {
