@@ -55,7 +55,7 @@
 //! | 5 | pushes into other registries: [`crate::downstream`] |
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 //! | 6 | a restore notices narrower downstreams and caches: [`SELECTION_DECISIONS`] |
-//! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
+//! | 6 | neither of two concurrent changes of a setting is lost: [`EXCLUSIVE_CHANGES`] |
 //! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`PRIMARY_SECRETS`], [`EXPIRED_ROLES`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
 //! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use tempfile::TempDir;
 
 const MANUAL: &str = include_str!("../../../../docs/commands.md");
-/// Number of times that the changes of a command run at once.
+/// Number of times that the changes of a command run concurrently.
 const ROUNDS: usize = 3;
 
 /// In its texts, `FILES` stands for a folder, `OTHER` for the address of another registry, and `BUCKET` for a bucket.
@@ -164,7 +164,7 @@ impl SetScene {
         Ok(output)
     }
 
-    /// Runs commands at once. Each one that succeeds has to remain, so that its repetition changes nothing.
+    /// Runs commands concurrently. Each one that succeeds has to remain, so that its repetition changes nothing.
     async fn race(&self, lines: &[String]) -> Result<()> {
         let outputs = futures::future::try_join_all(lines.iter().map(|line| self.output(line))).await?;
         assert!(lines.is_empty() || outputs.iter().any(|output| output.code == Some(0)), "{lines:?}");

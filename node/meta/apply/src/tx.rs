@@ -177,7 +177,7 @@ impl<'a> ApplyTransaction<'a> {
         Ok(self.view().get(Family::Sys, &key::deletion::hidden_blob(digest, repo))?.is_some())
     }
 
-    /// Removes that mark, if the blob has it.
+    /// Removes the mark of a hidden blob.
     pub(super) fn unhide(&mut self, digest: &Digest, repo: RepoId) -> Result<(), ViewError> {
         if self.is_hidden(digest, repo)? {
             self.delete(Family::Sys, key::deletion::hidden_blob(digest, repo));

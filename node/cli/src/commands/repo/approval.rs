@@ -8,7 +8,7 @@ use portolan_process::error::CommandError;
 use portolan_registry::SettingsChange;
 use portolan_registry::protections::EndedProtection;
 
-/// In each round one of the concurrent commands succeeds, so this many may run at once.
+/// In each round one of the concurrent commands succeeds, so this many may run together.
 const ATTEMPTS: usize = 16;
 
 /// Asks the user, if a change ends inherited protections.

@@ -9,7 +9,7 @@ use portolan_registry_base::error::RegistryError;
 pub(super) struct ChosenEnd {
     /// `None`: it never expires.
     pub(super) until_ms: Option<u64>,
-    /// Tells the client that its own role has shortened the lifetime.
+    /// Warns the client that its own role has shortened the lifetime.
     pub(super) warning: Option<String>,
 }
 
