@@ -1,6 +1,7 @@
 //! The two commands of `deploy/compose.yaml`, with a real docker engine.
 
 use crate::clients::daemon::Daemon;
+use crate::default_ack::wait_survives_a_region;
 use crate::packages::image_archive;
 use crate::scanning::fixtures::{
     DATABASE, TRIVY_IMAGE, check_installation, trivy_or_skip, write_layouts, write_trivy_image,
@@ -84,6 +85,8 @@ async fn two_commands_create_three_regions_with_https_and_an_admin() -> Result<(
 
     let access = engine.compose(&["exec", "-T", "eu-west", "portolan", "access", "--json"]).await?;
     assert_eq!(serde_json::from_str::<Value>(&access)?["mode"], "enforce");
+    wait_survives_a_region(async || engine.compose(&["exec", "-T", "eu-west", "portolan", "cluster", "status"]).await)
+        .await?;
 
     let home = engine.daemon.home();
     std::fs::create_dir(home.path().join("ca"))?;

@@ -28,6 +28,15 @@ async fn wait_survives(cluster: &Cluster, at: usize, expected: &str) -> Result<(
     .await
 }
 
+/// Waits until the text of a status says that the next push survives the loss of a region.
+pub(crate) async fn wait_survives_a_region(status: impl AsyncFn() -> Result<String>) -> Result<()> {
+    wait::until("a cluster that survives any one region", WITHIN, async || {
+        let text = status().await.map_err(|error| error.to_string())?;
+        if text.contains("any one region, or any one node") { Ok(()) } else { Err(text) }
+    })
+    .await
+}
+
 async fn push_until_acknowledged(cluster: &Cluster, at: usize, tag: &str, image: &Image) -> Result<()> {
     wait::until("the acknowledgement", WITHIN, async || {
         cluster.registry(at).push(REPO, tag, image).await.map_err(|error| error.to_string())

@@ -5,6 +5,7 @@ mod operator;
 mod pod_tokens;
 mod valid;
 
+use crate::default_ack::wait_survives_a_region;
 use crate::scanning::fixtures::trivy_or_skip;
 use installation::{Installation, start_cluster};
 use portolan_test_kit::Result;
@@ -22,6 +23,7 @@ async fn the_chart_runs_a_registry_in_three_regions() -> Result<()> {
     installation.trust_registry().await?;
     installation.push(IMAGE, &sleeping_image("an application")?).await?;
     eprintln!("chart: first push after {:.1} s, 2 commands", started.elapsed().as_secs_f32());
+    wait_survives_a_region(async || installation.portolan(&["cluster", "status"]).await).await?;
     installation.pull(IMAGE).await?;
     operator::run_pod(&installation, IMAGE).await?;
     pod_tokens::check(&installation.kubernetes).await?;

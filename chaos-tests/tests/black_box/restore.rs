@@ -1,6 +1,7 @@
 //! `portolan restore`: the latest and earlier moments, damaged backups, interruptions, and the cluster afterwards.
 
 use crate::backup::{Place, small_cluster};
+use crate::default_ack::wait_survives_a_region;
 use crate::operator_cli::{CommandOutput, program, run};
 use crate::s3::BucketServer;
 use portolan_test_kit::binary::binary;
@@ -135,6 +136,8 @@ async fn a_restored_cluster_continues_where_the_backup_ends() -> Result<()> {
         others.push(node);
     }
     assert_eq!(others.len(), 2, "{summary}");
+    wait_survives_a_region(async || Ok(report(&first.registry(), CLUSTER).await?["tolerance"]["summary"].to_string()))
+        .await?;
     others[1].registry().push(REPO, "v1", &images[2]).await?;
     first.registry().pull_and_compare(REPO, "v1", &images[2]).await?;
     let moves = report(&first.registry(), &history).await?["moves"].as_array().map(Vec::len);
