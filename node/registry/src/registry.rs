@@ -96,7 +96,6 @@ pub struct Registry {
     pub storage: StorageAdmin,
     /// Tokens for new members.
     pub tokens: JoinTokens,
-    /// The ack policy that a new cluster gets once its regions have joined.
     /// The CA that signs the certificates of the nodes.
     pub trust: Arc<TrustAdmin>,
     /// Who sends a request, and what they may do.
