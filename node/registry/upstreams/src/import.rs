@@ -113,7 +113,10 @@ impl ImportPass {
                         self.step.withheld += 1;
                         self.step.bytes += bytes;
                     }
-                    Some(ImportResult::Changed) => self.step.conflicts.push(image),
+                    Some(ImportResult::Changed(bytes)) => {
+                        self.step.conflicts.push(image);
+                        self.step.bytes += bytes;
+                    }
                     None => {}
                 }
             }
@@ -139,7 +142,7 @@ impl ImportPass {
         Ok(())
     }
 
-    /// See [`ImportedRepo::import`]. The last pass also brings the tags up to date that clients have pulled.
+    /// See [`ImportedRepo::import`]. The last pass also covers the tags that clients have pulled or changed.
     async fn visit(
         &self,
         repo: &ImportedRepo,
@@ -148,7 +151,10 @@ impl ImportPass {
     ) -> Result<ImportResult, RegistryError> {
         let is_copied = match image {
             _ if self.is_dry_run => false,
-            Reference::Tag(tag) => wanted.selects(tag) || self.upstream.followed(&repo.name, tag)?.digest.is_some(),
+            Reference::Tag(tag) => {
+                let known = self.upstream.followed(&repo.name, tag)?;
+                wanted.selects(tag) || known.digest.is_some() || known.is_local
+            }
             Reference::Digest(_) => true,
         };
         if is_copied { Box::pin(repo.import(image)).await } else { repo.compare(image).await }

@@ -36,8 +36,8 @@ pub(crate) enum ImportResult {
     Stored(u64),
     /// The same, but it waits for its age or its scan.
     Withheld(u64),
-    /// A client has replaced or deleted it here.
-    Changed,
+    /// A client has replaced or deleted it here. The pass has fetched this many bytes of the upstream's image.
+    Changed(u64),
 }
 
 pub(crate) struct ImportedRepo {
@@ -80,12 +80,35 @@ impl ImportedRepo {
 
     /// Has the results of [`Self::import`], but changes nothing, and fails if the image is missing.
     pub(crate) async fn compare(&self, image: &Reference) -> Result<ImportResult, RegistryError> {
+        let result = Box::pin(self.compare_image(image)).await?;
+        let Some(replaced) = self.replaced_image(image, &result).await? else { return Ok(result) };
+
+        if self.first_missing(replaced).await?.is_some() {
+            let reason = format!("it has changed here, and the upstream's image {replaced} is not fully imported");
+            return Err(UpstreamError::Denied(reason).into());
+        }
+        Ok(result)
+    }
+
+    /// Returns the upstream's image of a tag that a client has changed here during a migration. Deployments may pin its
+    /// digest, so the cluster needs that image although the tag does not move.
+    async fn replaced_image(&self, image: &Reference, result: &ImportResult) -> Result<Option<Digest>, RegistryError> {
+        let (Reference::Tag(tag), ImportResult::Changed(_)) = (image, result) else { return Ok(None) };
+        if !self.upstream.followed(&self.name, tag)?.is_local {
+            return Ok(None);
+        }
+
+        let Some(digest) = if_present(self.upstream.digest_of(&self.name, tag).await)? else { return Ok(None) };
+        Ok((!self.upstream.is_deleted(&self.name, &digest)?).then_some(digest))
+    }
+
+    async fn compare_image(&self, image: &Reference) -> Result<ImportResult, RegistryError> {
         let (upstream, repo) = (&self.upstream, &self.name);
         let missing = |reason: &str| Err(UpstreamError::Denied(reason.to_owned()).into());
-        let Some(ForeignImage { digest, tag }) = self.find(image).await? else { return Ok(ImportResult::Changed) };
+        let Some(ForeignImage { digest, tag }) = self.find(image).await? else { return Ok(ImportResult::Changed(0)) };
         match tag.filter(|tag| tag.known.digest != Some(digest)) {
             Some(ImportedTag { tag, .. }) if upstream.read(|view| is_immutable(view, repo, &tag, &digest))? => {
-                Ok(ImportResult::Changed)
+                Ok(ImportResult::Changed(0))
             }
             Some(ImportedTag { known, .. }) if known.digest.is_some() => missing("it has moved since its import"),
             Some(_) => missing("it is not imported"),
@@ -155,8 +178,26 @@ impl ImportedRepo {
         Ok((!upstream.is_deleted(repo, &image.digest)?).then_some(image))
     }
 
-    /// Copies an image with everything that is attached to it.
+    /// Copies an image. If a client has changed its tag here, the image is stored without the tag.
     pub(crate) async fn import(&self, image: &Reference) -> Result<ImportResult, RegistryError> {
+        let result = Box::pin(self.import_image(image)).await?;
+        let Some(replaced) = self.replaced_image(image, &result).await? else { return Ok(result) };
+
+        let untagged = Reference::Digest(replaced);
+        match Box::pin(self.import_image(&untagged)).await {
+            Ok(ImportResult::Stored(bytes) | ImportResult::Withheld(bytes) | ImportResult::Changed(bytes)) => {
+                Ok(ImportResult::Changed(bytes))
+            }
+            Err(RegistryError::Upstream(error)) if error.is_permanent() => {
+                let advice = "to give it up, delete this digest here and at the upstream";
+                Err(UpstreamError::Denied(format!("cannot import its image {replaced} ({advice}): {error}")).into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Copies an image with everything that is attached to it.
+    async fn import_image(&self, image: &Reference) -> Result<ImportResult, RegistryError> {
         let (mut open, mut seen, mut total) = (vec![image.clone()], BTreeSet::new(), FetchedImages::default());
         let is_gated = self.upstream.read(|view| has_gates(view, &self.name))?;
         let mut last = None;
@@ -164,7 +205,7 @@ impl ImportedRepo {
             let before = seen.clone();
             let Some(ForeignImage { digest, tag }) = self.find(&reference).await? else {
                 if reference == *image {
-                    return Ok(ImportResult::Changed);
+                    return Ok(ImportResult::Changed(0));
                 }
                 continue;
             };
@@ -180,8 +221,8 @@ impl ImportedRepo {
             // A gate needs the signatures, so the tag of the image then moves last.
             if is_gated && reference == *image {
                 last = tag;
-            } else if matches!(self.point(tag).await?, ImportResult::Changed) && reference == *image {
-                return Ok(ImportResult::Changed);
+            } else if matches!(self.point(tag).await?, ImportResult::Changed(_)) && reference == *image {
+                return Ok(ImportResult::Changed(0));
             }
             for subject in seen.difference(&before) {
                 let stem = referrers_tag(subject);
@@ -205,7 +246,7 @@ impl ImportedRepo {
         Ok(match result {
             ImportResult::Stored(_) => ImportResult::Stored(total.whole()?),
             ImportResult::Withheld(_) => ImportResult::Withheld(total.whole()?),
-            ImportResult::Changed => ImportResult::Changed,
+            ImportResult::Changed(_) => ImportResult::Changed(total.bytes),
         })
     }
 
@@ -223,7 +264,7 @@ impl ImportedRepo {
         if now.digest != Some(digest) && now.revision != known.revision && !now.is_local {
             return Err(UpstreamError::failed("a pull has moved the tag meanwhile").into());
         }
-        Ok(if now.digest == Some(digest) { ImportResult::Stored(0) } else { ImportResult::Changed })
+        Ok(if now.digest == Some(digest) { ImportResult::Stored(0) } else { ImportResult::Changed(0) })
     }
 
     /// Ends the marks of an image and of its platforms, so that their first pulls need no leader.
