@@ -58,6 +58,7 @@ mod listing;
 mod losses;
 mod media_types;
 mod members;
+mod migrations;
 mod names;
 mod operator;
 mod past_tags;
