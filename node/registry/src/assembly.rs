@@ -175,7 +175,7 @@ impl CapabilityLayer {
                 upstreams: Arc::clone(&upstreams),
             },
             events: EventService::start(&layers.consensus, state, credentials, allowed, tasks, leaving, workers),
-            downstreams: Downstreams::start(shared.clone(), workers),
+            downstreams: Downstreams::start(shared.clone(), &upstreams, workers),
             hub: Hub::start(shared.clone(), leaving, workers),
             scans: Scans::start(scanner, workers),
             gates: GateServices::new(shared.clone(), Arc::clone(signatures), pushes, &upstreams),

@@ -11,7 +11,7 @@ use portolan_meta::row::TagRow;
 use portolan_meta::upstream::UPSTREAM_AUTHOR;
 use portolan_meta::view::ViewError;
 use portolan_meta::{gate, query};
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_sabotage::Sabotage;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -188,10 +188,15 @@ impl TagPush<'_> {
         if self.was_ours(tag, row, &digest)? {
             return Ok(TagThere::Replaceable);
         }
+        if self.replaces_unimported(tag)? {
+            self.import_replaced(digest).await?;
+            return Ok(TagThere::Replaceable);
+        }
         if tag != self.tag && link.has_signatures(self.repo, &self.there, tag, &row.digest).await? {
             return Ok(TagThere::Equal);
         }
         if link.row.overwrites {
+            self.import_replaced(digest).await?;
             return Ok(TagThere::Replaceable);
         }
 
@@ -205,19 +210,43 @@ impl TagPush<'_> {
     /// That this repository stores the image proves nothing: during a migration, any pull stores it.
     fn was_ours(&self, tag: &Tag, row: &TagRow, digest: &Digest) -> Result<bool, ViewError> {
         let link = &self.job.link;
-        let sent = self.job.sent(tag)?;
-        match sent {
+        match self.job.sent(tag)? {
             // The current image has arrived. Unless a late request of ours followed, somebody has rolled the tag back.
             Some(sent) if sent == sent_row(row) && !self.job.is_doubted => return Ok(false),
             Some(sent) if link.is_same(self.repo, &sent.digest, digest)? => return Ok(true),
             _ => {}
         }
 
-        link.read(|selection| {
+        let moves = link.read(|selection| query::tag_history(selection.view, self.repo, tag, TAG_HISTORY as usize))?;
+        Ok(moves.iter().any(|(_, moved)| moved.digest == Some(*digest)))
+    }
+
+    /// Whether the image there is the previous one of a tag that a migration has neither imported nor sent.
+    fn replaces_unimported(&self, tag: &Tag) -> Result<bool, ViewError> {
+        let sent = self.job.sent(tag)?;
+        self.job.link.read(|selection| {
             let moves = query::tag_history(selection.view, self.repo, tag, TAG_HISTORY as usize)?;
             let is_first_contact = sent.is_none() && moves.iter().all(|(_, moved)| moved.by != UPSTREAM_AUTHOR);
-            Ok(moves.iter().any(|(_, moved)| moved.digest == Some(*digest))
-                || is_first_contact && selection.replaces_unimported(self.repo, tag)?)
+            Ok(is_first_contact && selection.replaces_unimported(self.repo, tag)?)
+        })
+    }
+
+    /// Stores an image of the old registry of a migration before its tag moves there. Registries list only tags, so no
+    /// import could find the image afterwards.
+    async fn import_replaced(&self, digest: Digest) -> Result<(), SendFailure> {
+        let link = &self.job.link;
+        if !link.read(|selection| selection.is_way_back(self.repo))? {
+            return Ok(());
+        }
+        let Some(upstream) = link.upstreams.of(self.repo)? else { return Ok(()) };
+
+        let image = Reference::Digest(digest);
+        let imported = Box::pin(upstream.complete_image(self.repo, &image)).await;
+        imported.map_err(|error| match SendFailure::from(error) {
+            SendFailure::Failed(cause) => SendFailure::Failed(format!(
+                "cannot import the image {digest} that the tag replaces (to give it up, delete the tag there): {cause}"
+            )),
+            other => other,
         })
     }
 

@@ -15,6 +15,7 @@ use portolan_registry_base::tasks::outcome;
 use portolan_registry_content::services::ContentServices;
 use portolan_registry_remote::client::RemoteClient;
 use portolan_registry_remote::options::RemoteRole;
+use portolan_registry_upstreams::Upstreams;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
@@ -29,6 +30,7 @@ const MAX_SEEN_BLOBS: NonZeroUsize = NonZeroUsize::new(16_384).expect("not zero"
 pub(crate) struct DownstreamLink {
     pub(crate) row: DownstreamRow,
     pub(crate) node: Arc<ContentServices>,
+    pub(crate) upstreams: Arc<Upstreams>,
     client: OnceLock<RemoteClient>,
     locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     /// For each blob that was lately seen there, a repository from which it can be mounted.
@@ -43,10 +45,11 @@ pub(crate) struct DownstreamLink {
 }
 
 impl DownstreamLink {
-    pub(crate) fn new(row: DownstreamRow, node: &Arc<ContentServices>) -> Arc<Self> {
+    pub(crate) fn new(row: DownstreamRow, node: &Arc<ContentServices>, upstreams: &Arc<Upstreams>) -> Arc<Self> {
         Arc::new(Self {
             row,
             node: Arc::clone(node),
+            upstreams: Arc::clone(upstreams),
             client: OnceLock::new(),
             locks: Mutex::default(),
             seen_blobs: Mutex::new(LruCache::sparse(MAX_SEEN_BLOBS)),

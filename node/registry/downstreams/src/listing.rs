@@ -101,7 +101,7 @@ impl Downstreams {
         let mut report = reader.local().read(|view| describe(view, row, prefix, !nodes.is_empty(), reader.now_ms()))?;
 
         let Some(image) = image else {
-            let link = DownstreamLink::new(row.clone(), &self.node);
+            let link = DownstreamLink::new(row.clone(), &self.node, &self.upstreams);
             let prefix = prefix.clone();
             report.selects_tags = Some(link.read_long(move |selection| selection.has_tag_in(&prefix)).await?);
             return Ok(report);

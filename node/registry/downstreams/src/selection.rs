@@ -95,15 +95,19 @@ impl<'a> TagSelection<'a> {
         Ok(self.is_fetched(repo, tag, row)? && !upstream::is_cached(self.view, repo)? && self.refusal(repo)?.is_none())
     }
 
-    /// Whether a client has pushed this tag since `set`, during a migration from the downstream itself. The image there
-    /// is then the tag's previous one, also if no import has reached it.
-    pub(crate) fn replaces_unimported(self, repo: &RepoName, tag: &Tag) -> Result<bool, ViewError> {
-        let is_way_back = upstream::upstream_of(self.view, repo)?.is_some_and(|source| {
+    /// Whether a repository is being migrated from the downstream itself.
+    pub(crate) fn is_way_back(self, repo: &RepoName) -> Result<bool, ViewError> {
+        Ok(upstream::upstream_of(self.view, repo)?.is_some_and(|source| {
             source.migrates
                 && source.origin == self.row.connection.origin
                 && source.remote_name(repo) == self.row.remote_name(repo)
-        });
-        Ok(is_way_back && site::move_revision(self.view, repo, tag)? > self.row.since)
+        }))
+    }
+
+    /// Whether a client has pushed this tag since `set`, during a migration from the downstream itself. The image there
+    /// is then the tag's previous one, also if no import has reached it.
+    pub(crate) fn replaces_unimported(self, repo: &RepoName, tag: &Tag) -> Result<bool, ViewError> {
+        Ok(self.is_way_back(repo)? && site::move_revision(self.view, repo, tag)? > self.row.since)
     }
 
     pub(crate) fn verdict(self, repo: &RepoName, tag: &Tag) -> Result<SendVerdict, ViewError> {

@@ -22,6 +22,7 @@ use portolan_registry_content::services::ContentServices;
 use portolan_registry_remote::client::RemoteClient;
 use portolan_registry_remote::nodes::{connectors, ranked};
 use portolan_registry_remote::options::RemoteRole;
+use portolan_registry_upstreams::Upstreams;
 use portolan_workers::WorkerSet;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ const PAUSED: &str = "it is paused since the cluster was restored or recovered; 
 /// The registries to which the cluster pushes.
 pub struct Downstreams {
     pub(crate) node: Arc<ContentServices>,
+    pub(crate) upstreams: Arc<Upstreams>,
     workers: WorkerSet,
     /// By the ids of the downstreams.
     known: Mutex<HashMap<u64, KnownDownstream>>,
@@ -108,10 +110,11 @@ impl DownstreamHealth {
 }
 
 impl Downstreams {
-    pub fn start(node: ContentServices, workers: &WorkerSet) -> Arc<Self> {
+    pub fn start(node: ContentServices, upstreams: &Arc<Upstreams>, workers: &WorkerSet) -> Arc<Self> {
         telemetry::describe();
         let downstreams = Arc::new(Self {
             node: Arc::new(node),
+            upstreams: Arc::clone(upstreams),
             workers: workers.clone(),
             known: Mutex::default(),
             warnings: Mutex::default(),
@@ -194,7 +197,7 @@ impl Downstreams {
 
     /// Each run has a new link, so `set` and `sync` end all backoffs.
     fn start_sender(&self, row: DownstreamRow, known: &mut KnownDownstream) {
-        let link = DownstreamLink::new(row, &self.node);
+        let link = DownstreamLink::new(row, &self.node, &self.upstreams);
         let stop = CancellationToken::new();
         let (hasten, mut awaited) = mpsc::channel(MAX_AWAITED);
         known.link = Some(Arc::clone(&link));
@@ -307,6 +310,6 @@ impl Downstreams {
         let mut all = self.known.lock();
         let link = &mut all.entry(row.id).or_default().link;
         link.take_if(|link| link.row.revision != row.revision);
-        Ok(Arc::clone(link.get_or_insert_with(|| DownstreamLink::new(row, &self.node))))
+        Ok(Arc::clone(link.get_or_insert_with(|| DownstreamLink::new(row, &self.node, &self.upstreams))))
     }
 }

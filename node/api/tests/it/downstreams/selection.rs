@@ -243,13 +243,17 @@ async fn the_old_registry_of_a_migration_gets_a_new_signature_of_an_imported_ima
 #[tokio::test]
 async fn a_push_replaces_a_tag_of_the_old_registry_that_the_migration_has_never_imported() {
     let pair = ClusterPair::start().await;
-    pair.remote.push_image("copy/app", "latest", 1).await;
+    let (replaced, _) = pair.remote.push_image("copy/app", "latest", 1).await;
     pair.admin.change("PUT", "upstreams?prefix=team", &pair.settings(json!({"migrate": true}))).await;
     pair.set(json!({})).await;
 
     let new = pair.push("app", "latest", 2).await;
     pair.until_current().await;
     assert_eq!(pair.there("app", "latest").await, Some(new));
+
+    // Without the upstream, a pull cannot fetch the image.
+    pair.admin.change("DELETE", "upstreams?prefix=team&force=true", &Value::Null).await;
+    pull(&pair, "app", &replaced.to_string(), 1).await;
     pair.stop().await;
 }
 

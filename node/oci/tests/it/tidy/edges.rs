@@ -139,12 +139,6 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-base",
         "registry-content",
     ]),
-    imports("node/registry/downstreams", "portolan-registry-downstreams", BELOW_REGISTRY).and(&[
-        "registry-base",
-        "registry-content",
-        "registry-remote",
-        "registry-sites",
-    ]),
     imports("node/registry/upstreams", "portolan-registry-upstreams", BELOW_REGISTRY).and(&[
         "registry-remote",
         "registry-base",
@@ -152,6 +146,13 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-content",
         // The model test of the follower gets its inventories from a real hub.
         "registry-sites",
+    ]),
+    imports("node/registry/downstreams", "portolan-registry-downstreams", BELOW_REGISTRY).and(&[
+        "registry-base",
+        "registry-content",
+        "registry-remote",
+        "registry-sites",
+        "registry-upstreams",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
     imports("node/registry/scanning", "portolan-registry-scanning", BELOW_REGISTRY).and(&[
