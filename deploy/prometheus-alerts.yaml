@@ -776,6 +776,17 @@ groups:
             node and the error.
           runbook: docs/audit.md#settings
 
+      - alert: PortolanAuditLinesLost
+        expr: sum by (instance) (increase(portolan_audit_lost_events_total[15m])) > 0
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its audit log."
+          description: >-
+            Requests arrived faster than the node could record them, so searches of that time are incomplete. Check the
+            disk of the node. If pulls cause the load, spread them over more nodes.
+          runbook: docs/audit.md#lost-lines
+
       - alert: PortolanBackupOverdue
         expr: max(portolan_warnings{warning="backup_overdue"}) > 0
         for: 5m

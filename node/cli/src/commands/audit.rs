@@ -66,7 +66,7 @@ async fn show(args: &AuditShowArgs) -> Result<(), CommandError> {
 async fn late(args: &QueryArgs) -> Result<(), CommandError> {
     let filter = AuditFilter { decision: Some(DecisionKind::Late), ..AuditFilter::default() };
     let (mut log, mut shown) = (open(args, filter).await?, HashSet::new());
-    while let Some(entry) = log.next().await {
+    while let Some(entry) = log.next_request().await {
         if shown.insert((entry.node.clone(), entry.of)) {
             print_line(&if args.json { entry.line } else { entry.to_string() })?;
         }
@@ -89,15 +89,18 @@ fn last_line(unread: &[UnreadLog], none: Option<&str>, is_json: bool) -> Option<
         // The output of a successful command has only lines of the log.
         return require_members(unread).is_err().then(|| json!({ "not_examined": unread }).to_string());
     }
-    let names: Vec<&str> = unread.iter().map(|log| log.node.as_str()).collect();
-    if names.is_empty() {
-        none.map(str::to_owned)
-    } else {
-        Some(format!("incomplete: the audit log of {} was not examined", names.join(", ")))
+    if unread.is_empty() {
+        return none.map(str::to_owned);
     }
+
+    let names: Vec<&str> = unread.iter().filter(|log| !log.has_gaps).map(|log| log.node.as_str()).collect();
+    let absent = (!names.is_empty()).then(|| format!("the audit log of {} was not examined", names.join(", ")));
+    let partial = unread.iter().filter(|log| log.has_gaps).map(|log| format!("{}: {}", log.node, log.reason));
+    let causes: Vec<String> = absent.into_iter().chain(partial).collect();
+    Some(format!("incomplete: {}", causes.join("; ")))
 }
 
-/// Fails if the log of a current member is missing. A former one would make every later command fail.
+/// Fails if the log of a current member is missing, or lacks lines. A former one would make every later command fail.
 fn require_members(unread: &[UnreadLog]) -> Result<(), CommandError> {
     if unread.iter().all(|log| log.former) { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }
@@ -110,7 +113,7 @@ pub(crate) async fn report(args: &AccessReportArgs) -> Result<(), CommandError> 
     let since_ms = Some(args.since.at_ms(now_ms()));
     let filter = AuditFilter { decision: Some(DecisionKind::Rehearsed), since_ms, ..AuditFilter::default() };
     let (mut log, mut refusals) = (open(&args.query, filter).await?, ExpectedRefusals::default());
-    while let Some(entry) = log.next().await {
+    while let Some(entry) = log.next_request().await {
         refusals.add(&entry);
     }
     log.print_problems();
@@ -161,10 +164,19 @@ mod tests {
     fn only_a_search_of_all_logs_says_that_there_is_nothing() {
         assert_eq!(last_line(&[], Some("none"), false).unwrap(), "none");
         for former in [false, true] {
-            let unread = [UnreadLog { node: "us-1".to_owned(), reason: String::new(), former }];
+            let unread = [UnreadLog { node: "us-1".to_owned(), reason: String::new(), former, has_gaps: false }];
             assert!(last_line(&unread, Some("none"), false).unwrap().starts_with("incomplete: the audit log of us-1"));
             assert_eq!(require_members(&unread).is_ok(), former);
             assert_eq!(last_line(&unread, None, true).is_some_and(|line| line.contains("us-1")), !former);
         }
+    }
+
+    #[test]
+    fn a_search_of_a_log_with_gaps_fails_and_names_the_node() {
+        let unread = [UnreadLog { node: "us-1".to_owned(), reason: "lost".to_owned(), former: false, has_gaps: true }];
+
+        assert_eq!(last_line(&unread, Some("none"), false).unwrap(), "incomplete: us-1: lost");
+        assert!(last_line(&unread, None, true).unwrap().contains(r#""has_gaps":true"#));
+        assert!(require_members(&unread).is_err());
     }
 }

@@ -36,6 +36,8 @@ pub(super) struct AuditEntry {
     permitted_at: Option<String>,
     /// Number of lost events.
     events: Option<u64>,
+    /// Of the first line after a start: whether the end of the earlier log is missing.
+    lines_lost: bool,
 }
 
 impl AuditEntry {
@@ -43,6 +45,11 @@ impl AuditEntry {
     pub(super) fn parse(line: String) -> Self {
         let fields: Self = serde_json::from_str(&line).unwrap_or_default();
         Self { line, ..fields }
+    }
+
+    /// Whether the line says that others are missing. Each search finds such lines, whatever its conditions are.
+    pub(super) fn marks_gap(&self) -> bool {
+        self.action == "audit.lost" || self.lines_lost
     }
 
     /// The user or robot. A question mark follows the name if the client has not proved it.
@@ -77,6 +84,7 @@ impl Display for AuditEntry {
             self.needed.as_ref().filter(|_| self.reason.is_some()).map(|role| format!("needs {role}")),
             self.status.filter(|status| *status >= 400).map(|status| status.to_string()),
             self.events.map(|events| format!("{events} events")),
+            self.lines_lost.then(|| "earlier lines are missing".to_owned()),
         ];
         let notes: Vec<String> = notes.into_iter().flatten().collect();
         if !notes.is_empty() {

@@ -29,23 +29,20 @@ pub(super) struct NodeLog {
 /// The node does not answer, or refuses to show the status of the cluster.
 pub(super) async fn node_logs(client: &NodeClient) -> Result<Vec<NodeLog>, ClientError> {
     let cluster = client.cluster().await?.data;
-    let logs = cluster.nodes.iter().map(|node| NodeLog {
-        member: MemberClient::new(client, &cluster, node),
-        after: None,
-        first: 0,
-        entries: VecDeque::new(),
-        is_at_end: false,
-    });
+    let logs = cluster.nodes.iter().map(|node| NodeLog::new(MemberClient::new(client, &cluster, node)));
     Ok(logs.collect())
 }
 
-/// A node whose audit log a command has not read.
+/// A node whose audit log a command has not read, or only in part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct UnreadLog {
     pub(super) node: String,
     pub(super) reason: String,
     /// Whether the node has left the cluster, so that no later command can read its log either.
     pub(super) former: bool,
+    /// Whether the command has read the log, which lacks lines in the searched time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_gaps: bool,
 }
 
 /// The nodes that were members at some time since `since_ms`, and have left.
@@ -56,11 +53,16 @@ pub(super) async fn former_members(client: &NodeClient, since_ms: u64) -> Result
         node,
         reason: format!("it left the cluster at {removed_at}, and its log is in its data folder"),
         former: true,
+        has_gaps: false,
     };
     Ok(of_period.map(unread).collect())
 }
 
 impl NodeLog {
+    pub(super) const fn new(member: MemberClient) -> Self {
+        Self { member, after: None, first: 0, entries: VecDeque::new(), is_at_end: false }
+    }
+
     /// Requests the next lines that match a filter, which may be none. After an error, the log counts as ended.
     ///
     /// # Errors

@@ -38,9 +38,15 @@ struct SearchedFields {
     action: String,
     reference: Option<String>,
     values: Value,
+    lines_lost: bool,
 }
 
 impl SearchedFields {
+    /// Whether the line says that others are missing.
+    fn marks_gap(&self) -> bool {
+        self.action == "audit.lost" || self.lines_lost
+    }
+
     /// The prefixes and repositories that a change through the admin API names.
     fn changed_prefixes(&self) -> impl Iterator<Item = RepoPrefix> {
         // Refused requests and the lines of earlier versions have only a reference.
@@ -99,8 +105,35 @@ fn matches(fields: &SearchedFields, filter: &AuditFilter, since: Option<&str>) -
     };
     let concerns =
         |wanted: &String| [&fields.principal, &fields.account].into_iter().flatten().any(|name| name == wanted);
-    since.is_none_or(|since| fields.time.as_str() >= since)
-        && filter.principal.as_ref().is_none_or(concerns)
+    let is_wanted = filter.principal.as_ref().is_none_or(concerns)
         && filter.repo.as_ref().is_none_or(is_below)
-        && filter.decision.is_none_or(|wanted| fields.decision.as_deref() == Some(wanted.name()))
+        && filter.decision.is_none_or(|wanted| fields.decision.as_deref() == Some(wanted.name()));
+
+    // A missing line may have met any condition.
+    since.is_none_or(|since| fields.time.as_str() >= since) && (is_wanted || fields.marks_gap())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{AuditFilter, SearchedFields, matches};
+    use serde_json::json;
+
+    #[test]
+    fn a_search_with_conditions_finds_the_gaps_of_its_period() {
+        let filter = AuditFilter { principal: Some("ci".to_owned()), ..AuditFilter::default() };
+        for (mut line, is_found) in [
+            (json!({"action": "manifest.read", "principal": "ci"}), true),
+            (json!({"action": "manifest.read", "principal": "alice"}), false),
+            (json!({"action": "audit.lost", "events": 7}), true),
+            (json!({"action": "audit.begin", "lines_lost": true}), true),
+            (json!({"action": "audit.begin", "lines_lost": false}), false),
+        ] {
+            line["time"] = json!("2026-12-24T06:20:11.042Z");
+            let fields: SearchedFields = serde_json::from_value(line.clone()).unwrap();
+
+            assert_eq!(matches(&fields, &filter, Some("2026-12-24T06:00:00.000Z")), is_found, "{line}");
+            assert!(!matches(&fields, &filter, Some("2026-12-24T07:00:00.000Z")), "{line}");
+        }
+    }
 }
