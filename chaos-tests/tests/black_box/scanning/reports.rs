@@ -108,10 +108,17 @@ async fn no_packages_and_a_failure_never_look_like_no_vulnerabilities() -> Resul
         ("demo", &[]),
         ("*", &["team/app:v1", "team/java:v1"]),
     ] {
-        let found = cluster.portolan(0, &["scan", "find", "--package", package]).await?;
+        let found = cluster.portolan(0, &["scan", "find", "--package", package, "team"]).await?;
         assert_eq!(names(&found), expected, "{package}");
-        assert_eq!([&found["not_scanned"], &found["unchecked"], &found["out_of_scope"]], [1, 1, 1]);
+        assert_eq!([&found["not_scanned"], &found["unchecked"], &found["out_of_scope"]], [1, 1, 0]);
     }
+
+    // The excluded image has this vulnerability, but nothing has looked for it there.
+    let excluded = run(&cluster, "scan find --cve CVE-2099-0001").await;
+    assert_fails(excluded, &["exit status: 1", "in 0 images", "excluded or unused: 1 image"]);
+    let found = get(&cluster, "scan/find?package=*").await?;
+    assert_eq!([&found["not_scanned"], &found["unchecked"], &found["out_of_scope"]], [1, 1, 1]);
+
     run(&cluster, "scan disable").await?;
     assert_eq!(findings(&cluster.portolan(0, &["scan", "show", "team/app:v1", "--wait"]).await?), "2");
     Ok(())

@@ -194,7 +194,8 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
     all.json = serde_json::to_string(&all.data).map_err(std::io::Error::other)?;
     print_report(&all, below.query.json, |report| render::search(if cve.is_empty() { package } else { cve }, report))?;
 
-    if all.data.not_scanned > all.data.unchecked { Err(CommandError::NeedsAttention) } else { Ok(()) }
+    let is_incomplete = all.data.not_scanned > all.data.unchecked || all.data.out_of_scope > 0;
+    if is_incomplete { Err(CommandError::NeedsAttention) } else { Ok(()) }
 }
 
 fn named(args: &ExceptionArgs) -> [(&'static str, &str); 3] {

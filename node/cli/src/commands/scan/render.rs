@@ -149,7 +149,8 @@ pub(super) fn search(wanted: &str, report: &ScanSearchReport) -> String {
         lines.push(format!("not scanned with the current database: {images}; see `portolan scan status`"));
     }
     if report.out_of_scope > 0 {
-        lines.push(format!("not scanned, because excluded or unused: {}", counted(report.out_of_scope, "image")));
+        let images = counted(report.out_of_scope, "image");
+        lines.push(format!("not scanned, because excluded or unused: {images}; the result may lack them"));
     }
     lines.join("\n")
 }
