@@ -10,6 +10,8 @@ x-scanner: &scanner
       condition: service_completed_successfully
   environment:
     PORTOLAN_SCAN_TRIVY: /opt/trivy/trivy
+    # On a kernel without Landlock, the nodes scan only with this line. Trivy can then read their keys.
+    # PORTOLAN_SCAN_ALLOW_UNSANDBOXED: "true"
   volumes: ["trivy:/opt/trivy:ro"]
 
 services:

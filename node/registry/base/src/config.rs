@@ -287,11 +287,22 @@ pub struct ScanSettings {
     pub memory_bytes: u64,
     /// Maximum total size of the unpacked layers of an image that the node scans.
     pub image_bytes: u64,
+    /// Whether the node scans although it cannot use Landlock. Trivy then parses untrusted images without a sandbox,
+    /// and can read the keys of the node.
+    pub allow_unsandboxed: bool,
 }
 
 impl Default for ScanSettings {
     fn default() -> Self {
-        Self { trivy: None, jobs: 1, work_dir: None, timeout_ms: 900_000, memory_bytes: 2 << 30, image_bytes: 20 << 30 }
+        Self {
+            trivy: None,
+            jobs: 1,
+            work_dir: None,
+            timeout_ms: 900_000,
+            memory_bytes: 2 << 30,
+            image_bytes: 20 << 30,
+            allow_unsandboxed: false,
+        }
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn status(context: &ScanContext, now_ms: u64) -> ScanningReport {
         let database_error = row.database_error.as_ref().filter(|_| row.database_error != error);
         warnings.extend(database_error.map(|error| format!("{name} keeps the database that it has: {error}")));
         warnings.extend(row.keeps_failing.then(|| format!("the last scans of {name} have all failed; see its log")));
-        if !row.is_sandboxed {
+        if !row.is_sandboxed && row.error.is_none() {
             warnings.push(format!("{name} runs Trivy without a sandbox, because it cannot use Landlock"));
         }
         let (database, sandbox) = (row.database.map(Into::into), row.is_sandboxed);

@@ -12,6 +12,7 @@ use portolan_meta::scan::{self, ScanCommand, ScanDatabase, ScanSettingsRow, Scan
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{policies, query};
 use portolan_oci::{Digest, Reference, manifest};
+use portolan_registry_base::config::ScanSettings;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::{outcome, unless_leaderless};
 use portolan_scan::{
@@ -203,6 +204,10 @@ impl DatabaseKeeper {
 
     /// Returns why this node cannot run a job.
     async fn hindrance(&self) -> Option<String> {
+        if let Some(reason) = sandbox_hindrance(self.is_sandboxed, &self.node.setup.config) {
+            return Some(reason.to_owned());
+        }
+
         let (program, jobs) = (&self.node.trivy.program, &self.node.jobs);
         if !fs::metadata(program).await.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
             return Some(format!(
@@ -361,4 +366,26 @@ fn open(node: &ScanningNode, kind: DatabaseKind, digest: Digest) -> Result<Arc<U
     let database = ScanDatabase { digest, updated_ms: database_date(kind, &path)? };
     let sources = database_sources(kind, &path)?;
     Ok(Arc::new(UnpackedDatabase { kind, path, database, sources, is_replaced: AtomicBool::new(false) }))
+}
+
+/// Returns why a node must not run Trivy. Without a sandbox, an image that exploits Trivy gets the keys of the node.
+fn sandbox_hindrance(is_sandboxed: bool, config: &ScanSettings) -> Option<&'static str> {
+    let reason = "Landlock is unavailable, so Trivy could read the keys of the node; \
+                  enable Landlock in the kernel and the seccomp profile, or set scan.allow_unsandboxed";
+    (!is_sandboxed && !config.allow_unsandboxed).then_some(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ScanSettings, sandbox_hindrance};
+
+    #[test]
+    fn a_node_without_landlock_scans_only_with_permission() {
+        let default = ScanSettings::default();
+        let permitted = ScanSettings { allow_unsandboxed: true, ..ScanSettings::default() };
+
+        assert!(sandbox_hindrance(false, &default).is_some_and(|reason| reason.contains("scan.allow_unsandboxed")));
+        assert_eq!(sandbox_hindrance(false, &permitted), None);
+        assert_eq!(sandbox_hindrance(true, &default), None);
+    }
 }
