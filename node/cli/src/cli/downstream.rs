@@ -114,7 +114,7 @@ pub struct DownstreamListArgs {
 #[command(after_help = "A restore or a recovery pauses all downstreams. This command also resumes a paused downstream.
 If you interrupt the command, the cluster continues to push; `portolan downstream ls` shows the progress.")]
 pub struct DownstreamSyncArgs {
-    /// Only list the missing tags and attachments; exit with 1 if there are any
+    /// Only list the missing tags, attachments and held images; exit with 1 if there are any
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

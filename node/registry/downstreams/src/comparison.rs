@@ -91,6 +91,10 @@ impl DownstreamLink {
         }
 
         let deadline = Instant::now() + PAGE_TIME;
+        if after.is_none() {
+            page.missing = self.missing_held_images(deadline).await?;
+        }
+
         let tags = self
             .read_long(move |selection| selection.tags_after(&selection.row.name.prefix, after.as_ref(), TAGS_PER_PAGE))
             .await?;
@@ -115,6 +119,41 @@ impl DownstreamLink {
             }
         }
         Ok(page)
+    }
+
+    /// Returns the held images without a tag that the downstream is not known to have. It may have got one under an
+    /// earlier tag, or as a platform of another image.
+    async fn missing_held_images(self: &Arc<Self>, deadline: Instant) -> Result<Vec<DownstreamFailure>, SendFailure> {
+        let images = self.read_long(survey::held_without_tag).await?;
+        let searches: Vec<_> = images.iter().map(|(repo, digest)| self.find_digest(repo, digest, deadline)).collect();
+        let mut results = stream::iter(searches).buffered(CONCURRENT_TAGS);
+
+        let mut missing = Vec::new();
+        for (repo, digest) in &images {
+            match results.next().await {
+                Some(Ok(())) => {}
+                Some(Err(SendFailure::Failed(problem))) => {
+                    let image = format!("{repo}@{digest}");
+                    let advice = format!("only tags are sent, so run `portolan image promote {image} {repo}:TAG`");
+                    missing.push(DownstreamFailure { image, error: format!("{problem}; {advice}") });
+                }
+                Some(Err(failure)) => return Err(failure),
+                None => break,
+            }
+        }
+        Ok(missing)
+    }
+
+    async fn find_digest(&self, repo: &RepoName, digest: &Digest, deadline: Instant) -> Result<(), SendFailure> {
+        if Instant::now() >= deadline {
+            return Err(SendFailure::Failed("too many held images have no tag to compare them all".to_owned()));
+        }
+        if let Some(reason) = self.read(|selection| selection.refusal(repo))? {
+            return Err(SendFailure::Failed(reason));
+        }
+
+        let there = self.destination(repo)?;
+        self.expect(repo, &there, "this held image", &digest.to_string(), digest).await
     }
 
     /// Returns whether the tag is left out because of a quarantine.

@@ -150,7 +150,8 @@ pub struct DownstreamPass {
 /// A tag that cannot be sent, or that a downstream lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DownstreamFailure {
-    /// `REPO:TAG` in this cluster; `REPO@DIGEST` if it is unknown whether a withdrawn image is still there.
+    /// `REPO:TAG` in this cluster; `REPO@DIGEST` for a held image without a tag, or if it is unknown whether a
+    /// withdrawn image is still there.
     pub image: String,
     /// The reason.
     pub error: String,
@@ -176,7 +177,8 @@ pub struct SelectedRepository {
 pub struct DownstreamComparison {
     /// Number of tags that this page has compared.
     pub compared: u64,
-    /// Those that the downstream lacks, has with another image, or has without a platform or an attachment.
+    /// Those that the downstream lacks, has with another image, or has without a platform or an attachment. Unless
+    /// the downstream selects only some tags, the first page also lists the held images without a tag that it lacks.
     pub missing: Vec<DownstreamFailure>,
     /// Number of those that are not sent, because their image is quarantined.
     pub quarantined: u64,

@@ -2,10 +2,12 @@
 
 use crate::report::SelectedRepository;
 use crate::selection::TagSelection;
+use portolan_meta::deletion::{hold_names, holds_in};
 use portolan_meta::manifest_tree::manifests_in;
-use portolan_meta::row::ChildKind;
+use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::ViewError;
-use portolan_meta::{query, upstream};
+use portolan_meta::{gate, query, upstream};
+use portolan_oci::{Digest, RepoName};
 use std::collections::BTreeSet;
 
 const ROWS_PER_READ: usize = 1_024;
@@ -41,6 +43,40 @@ pub(crate) fn count_untagged(selection: TagSelection<'_>) -> Result<u64, ViewErr
         }
     }
     Ok(count)
+}
+
+/// Lists the images that have a hold, but no tag. Deployments pin their digests, and no tag takes them to the
+/// downstream. A downstream that selects only some tags is not meant to get every image, so it has none.
+pub(crate) fn held_without_tag(selection: TagSelection<'_>) -> Result<Vec<(RepoName, Digest)>, ViewError> {
+    if selection.row.tags.is_some() {
+        return Ok(Vec::new());
+    }
+
+    let view = selection.view;
+    let now_ms = query::clock_ms(view)?;
+    let mut found = Vec::new();
+    for entry in selection.repos(None) {
+        let (name, repo) = entry?;
+        if upstream::is_cached(view, &name)? {
+            continue;
+        }
+
+        let mut held = BTreeSet::new();
+        let mut page = holds_in(view, repo, None, ROWS_PER_READ)?;
+        while let Some(last) = page.last().map(|(digest, hold, _)| (*digest, hold.clone())) {
+            held.extend(page.iter().map(|(digest, ..)| *digest));
+            page = holds_in(view, repo, Some(&last), ROWS_PER_READ)?;
+        }
+
+        for digest in held {
+            let is_needed = query::tags_of(view, repo, &digest, 1)?.is_empty()
+                && query::manifest_row(view, repo, &digest)?.is_some()
+                && !hold_names(view, &ManifestPlace { repo, digest }, now_ms)?.is_empty()
+                && gate::quarantine_within(view, &name, &digest)?.is_none();
+            found.extend(is_needed.then(|| (name.clone(), digest)));
+        }
+    }
+    Ok(found)
 }
 
 /// Describes the repositories with a selected tag.

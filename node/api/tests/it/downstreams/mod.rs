@@ -2,6 +2,7 @@
 //! those of upstreams.
 
 mod administration;
+mod held;
 mod pair;
 mod restrictions;
 mod selection;
