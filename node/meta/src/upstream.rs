@@ -28,6 +28,7 @@ use crate::gate::GateRow;
 use crate::glob;
 use crate::id::RepoId;
 use crate::key;
+use crate::keyring::sealed;
 use crate::level::{UPSTREAM_RECORDS, level};
 use crate::policy::RepoPrefix;
 use crate::query;
@@ -136,6 +137,24 @@ impl UpstreamRow {
     #[must_use]
     pub fn host(&self) -> &str {
         self.origin.split_once("://").map_or(&self.origin, |(_, host)| host)
+    }
+
+    /// Whether it is neither a migration nor a site.
+    #[must_use]
+    pub const fn is_plain_cache(&self) -> bool {
+        !self.migrates && self.follow.is_none()
+    }
+
+    /// Whether it is a cache that serves every repository that its login can pull, if it has a login.
+    #[must_use]
+    pub const fn is_unlimited_cache(&self) -> bool {
+        self.is_plain_cache() && self.only.is_empty()
+    }
+
+    /// Whether this stored upstream has a login, and serves everything that the login can pull.
+    pub fn shares_whole_login(&self, view: &dyn View) -> Result<bool, ViewError> {
+        let has_login = self.credential_helper.is_some() || sealed(view, &credential_name(&self.prefix))?.is_some();
+        Ok(has_login && self.is_unlimited_cache())
     }
 
     /// The name of a repository at the upstream, if it is to be fetched.

@@ -26,6 +26,7 @@ pub struct Repositories {
 impl Repositories {
     /// See [`Pulls::manifest`].
     pub async fn manifest(&self, repo: &RepoName, reference: &Reference) -> Result<ManifestAnswer, RegistryError> {
+        self.check_selected(repo, || RegistryError::manifest_unknown(repo, reference.clone()))?;
         match self.upstreams.of(repo)? {
             Some(upstream) => upstream.manifest(repo, reference).await,
             None => self.pulls.manifest(repo, reference).await,
@@ -34,6 +35,7 @@ impl Repositories {
 
     /// For a conditional request; see [`Pulls::blob_stat`].
     pub async fn blob_stat(&self, repo: &RepoName, digest: &Digest) -> Result<BlobStat, RegistryError> {
+        self.check_selected(repo, || RegistryError::blob_unknown(repo, *digest))?;
         match self.upstreams.of(repo)? {
             Some(upstream) => upstream.blob_stat(repo, digest).await,
             None => self.pulls.blob_stat(repo, digest).await,
@@ -42,6 +44,7 @@ impl Repositories {
 
     /// For `HEAD`; see [`Pulls::blob_check`].
     pub async fn blob_check(&self, repo: &RepoName, digest: &Digest) -> Result<BlobStat, RegistryError> {
+        self.check_selected(repo, || RegistryError::blob_unknown(repo, *digest))?;
         match self.upstreams.of(repo)? {
             Some(upstream) => upstream.blob_check(repo, digest).await,
             None => self.pulls.blob_check(repo, digest).await,
@@ -56,6 +59,7 @@ impl Repositories {
         ranges: Option<&ByteRanges>,
         may_redirect: bool,
     ) -> Result<BlobDownload, RegistryError> {
+        self.check_selected(repo, || RegistryError::blob_unknown(repo, *digest))?;
         match self.upstreams.of(repo)? {
             Some(upstream) => upstream.blob_open(repo, digest, ranges, may_redirect).await,
             None => self.pulls.blob_download(repo, digest, ranges, may_redirect).await,
@@ -69,11 +73,14 @@ impl Repositories {
         digest: &Digest,
         bases: &[Digest],
     ) -> Result<DeltaOffer, RegistryError> {
+        self.check_selected(repo, || RegistryError::blob_unknown(repo, *digest))?;
         self.pulls.blob_delta(repo, digest, bases).await
     }
 
     /// See [`Lists::tags`].
     pub async fn tags(&self, repo: &RepoName, n: usize, last: Option<&Tag>) -> Result<Listing<Tag>, RegistryError> {
+        self.check_selected(repo, || RegistryError::RepoUnknown(repo.clone()))?;
+
         let stored = self.lists.tags(repo, Some(n), last).await;
         match self.upstreams.of(repo)? {
             Some(upstream) => upstream.tags(repo, (n, last), stored).await,
@@ -90,6 +97,10 @@ impl Repositories {
         n: Option<usize>,
         last: Option<Digest>,
     ) -> Result<Listing<Referrer>, RegistryError> {
+        if self.upstreams.is_excluded(repo)? {
+            return Ok(Listing { entries: Vec::new(), more: false, stale: None });
+        }
+
         let stored = self.lists.referrers(repo, &subject, artifact_type, n, last.as_ref()).await?;
         Ok(match self.upstreams.of(repo)? {
             Some(upstream) => upstream.referrers((repo, subject), (artifact_type, n, last), stored).await,
@@ -121,5 +132,10 @@ impl Repositories {
     /// See [`Deletions::image_of`].
     pub async fn image_of(&self, image: &ImageRef) -> Result<(Digest, Vec<Tag>), RegistryError> {
         self.deletions.image_of(&image.repo, &image.reference).await
+    }
+
+    /// A repository that its cache excludes answers as if the cache had never stored it.
+    fn check_selected(&self, repo: &RepoName, unknown: impl FnOnce() -> RegistryError) -> Result<(), RegistryError> {
+        if self.upstreams.is_excluded(repo)? { Err(unknown()) } else { Ok(()) }
     }
 }

@@ -275,22 +275,6 @@ async fn no_command_leaves_a_protection_off_by_accident() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_narrowed_cache_names_the_tags_that_it_still_serves() -> Result<()> {
-    let scene = SetScene::start().await?;
-    scene.run("upstream set hub --url http://OTHER").await?;
-    for name in ["open", "private"] {
-        push(&scene.other, &format!("{name}:v1"), &database(1)?).await?;
-        scene.cluster.registry(0).manifest(&format!("hub/{name}"), "v1").await?;
-    }
-
-    let CommandOutput { code, stderr, .. } = scene.output("upstream set hub --only open").await?;
-
-    assert!(code == Some(1) && stderr.contains("hub/private:v1") && !stderr.contains("hub/open"), "{stderr}");
-    scene.run("upstream set hub --only open,private").await?;
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_cannot_see_the_gates_of_a_cache_writes_no_fallback() -> Result<()> {
     let cluster = Cluster::start(Options { regions: vec!["eu"], access: true, ..Options::patient() }).await?;
     let server = cluster.nodes()[0].registry.as_str();

@@ -54,7 +54,15 @@ pub(crate) async fn catalog(call: AuthorizedRequest) -> Result<Response<Body>, A
     let readable = call.registry.access.readable(&call.identity)?;
     let listing = call.registry.lists.catalog(Some(page.n.get()), last.as_ref(), &readable).await?;
     let next = next(listing.more, listing.entries.last(), "/v2/_catalog", &page);
-    let mut response = json(&Catalog { repositories: listing.entries }, JSON);
+
+    let mut repositories = Vec::with_capacity(listing.entries.len());
+    for repo in listing.entries {
+        if !call.registry.upstreams.is_excluded(&repo)? {
+            repositories.push(repo);
+        }
+    }
+
+    let mut response = json(&Catalog { repositories }, JSON);
     finish(&mut response, next, listing.stale);
     Ok(response)
 }

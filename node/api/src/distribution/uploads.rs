@@ -57,6 +57,10 @@ pub(crate) async fn mount(
     };
     let mut readable = Vec::with_capacity(sources.len());
     for source in sources {
+        if call.registry.upstreams.is_excluded(&source)? {
+            continue;
+        }
+
         // Sabotage: the client gets blobs that it may not read.
         let is_unchecked = portolan_sabotage::is(Sabotage::MountWithoutRight);
         if is_unchecked || call.registry.access.may_read(&call.identity, &source)? {

@@ -99,6 +99,10 @@ impl Promotions {
         is_dry_run: bool,
     ) -> Result<(PromotedPair, Option<String>), RegistryError> {
         let ImageRef { repo, reference } = &pair.source;
+        if self.upstreams.is_excluded(repo)? {
+            return Err(RegistryError::manifest_unknown(repo, reference.clone()));
+        }
+
         let previewed = match self.upstreams.of(repo)? {
             Some(upstream) if is_dry_run => Box::pin(upstream.preview_image(repo, reference)).await?,
             Some(upstream) => upstream.complete_image(repo, reference).await.map(|()| None)?,

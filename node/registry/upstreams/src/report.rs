@@ -80,7 +80,7 @@ pub struct UpstreamsReport {
     /// The secrets that this request changes, by the names of their options.
     #[serde(default)]
     pub changed: SecretChanges,
-    /// The stored tags that a site or a cache no longer selects after this request.
+    /// The stored tags that a site no longer selects after this request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deselected: Option<DeselectedTags>,
     /// After a forced removal, the first 1,000 images that lack blobs or platforms.
@@ -94,7 +94,7 @@ pub struct UpstreamsReport {
     pub finished: BTreeMap<String, ImportReport>,
 }
 
-/// Tags that stay stored, and that clients can still pull.
+/// Tags that stay for `keep_ms`, and then only while clients pull them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeselectedTags {
     /// Their number.

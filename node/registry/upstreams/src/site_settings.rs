@@ -57,18 +57,15 @@ pub(crate) fn restricted_prefixes(view: &dyn View, row: &UpstreamRow) -> Result<
     Ok(prefixes)
 }
 
-/// Returns the stored tags that a site or a cache selects with its old settings, and not with the new ones.
+/// Returns the stored tags that a site selects with its old settings, and not with the new ones.
 pub(crate) fn deselected(
     view: &dyn View,
     old: &UpstreamRow,
     new: &UpstreamRow,
 ) -> Result<Option<DeselectedTags>, ViewError> {
-    let (before, after) = match (&old.follow, &new.follow) {
-        (Some(before), Some(after)) => (before.tags.as_ref(), Some(after)),
-        (None, Some(_)) => return Ok(None),
-        (_, None) => (None, None),
-    };
-    if old.only == new.only && after.is_none_or(|after| before == after.tags.as_ref()) {
+    let Some(before) = &old.follow else { return Ok(None) };
+    let Some(after) = &new.follow else { return Ok(None) };
+    if old.only == new.only && before.tags == after.tags {
         return Ok(None);
     }
 
@@ -80,8 +77,8 @@ pub(crate) fn deselected(
         }
 
         let is_repo_selected = new.remote_name(&name).is_some();
-        for (tag, _) in tags_in(view, repo.id, before, usize::MAX)? {
-            if !is_repo_selected || after.is_some_and(|after| !after.selection().matches(&tag)) {
+        for (tag, _) in tags_in(view, repo.id, before.tags.as_ref(), usize::MAX)? {
+            if !is_repo_selected || !after.selection().matches(&tag) {
                 found.names.extend((found.count < MAX_NAMED).then(|| format!("{name}:{tag}")));
                 found.count += 1;
             }

@@ -90,6 +90,15 @@ impl Upstreams {
         Ok(longest.filter(|upstream| !upstream.row.is_ending && upstream.row.remote_name(repo).is_some()))
     }
 
+    /// Whether `--only` of a cache excludes a repository. Clients then cannot read the images that it has stored.
+    /// A migration and a site keep serving such images, because they may have the only copy within reach.
+    pub fn is_excluded(&self, repo: &RepoName) -> Result<bool, RegistryError> {
+        self.with_all(|all| {
+            let longest = all.iter().map(|upstream| &upstream.row).rfind(|row| row.prefix.covers(repo));
+            longest.is_some_and(|row| row.is_plain_cache() && !row.only.is_empty() && row.remote_name(repo).is_none())
+        })
+    }
+
     /// Like [`Self::of`], for a name that may be a folder. The folder of an upstream often has no name at its origin.
     pub fn of_folder(&self, name: &RepoName) -> Result<Option<Arc<Upstream>>, RegistryError> {
         let own =
