@@ -146,8 +146,9 @@ async fn check_warnings(run: impl AsyncFn(&str) -> Result<CommandOutput>) -> Res
     run("gate set tools --merge --include-unfixed").await?;
     let fixable = run("gate set tools --merge --exclude-unfixed").await?;
     assert!(changes(&fixable).len() == 1 && fixable.stderr.contains("--include-unfixed"), "{}", fixable.stderr);
+    run("upstream set tools/cache --url http://OTHER --ungated").await?;
     for (line, warning) in [
-        ("upstream set tools/cache --url http://OTHER", "has a gate"),
+        ("gate set tools --merge", "do not pass this gate"),
         ("scan find --cve CVE-2099-0001 registry.example.org/tools", "no repository"),
         ("scan find --cve log4shell", "matches nothing"),
         ("scan exception set tools/app os:fedora --for 1h --reason known", "ignores this exception"),

@@ -139,7 +139,7 @@ pub struct GateSetArgs {
     pub(crate) max_database_age: Option<DatabaseAge>,
     /// What the gate checks in caches of other registries. With moves, a cached tag keeps its old image until the new
     /// image passes the gate. With all, the cache also refuses the first pull of an image until the image passes
-    /// [default: moves if the prefix is within a cache, else none]
+    /// [default: moves if the prefix is within or above a cache, else none]
     #[arg(long, value_name = "MODE")]
     #[arg(value_parser = PossibleValuesParser::new(["moves", "all", "none"]).map(|mode| mode.parse::<CacheMode>().ok()))]
     pub(crate) caches: Option<CacheChoice>,

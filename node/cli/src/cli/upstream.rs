@@ -103,9 +103,12 @@ pub struct UpstreamSetArgs {
     #[arg(long, value_name = "REGIONS", value_delimiter = ',', value_parser = region)]
     pub(crate) via: Vec<String>,
     /// Fetch only repositories whose names after the prefix match these patterns, such as '*,!models/*'; ! excludes
-    /// names [default: all]
+    /// names. A cache also stops serving the other repositories [default: all]
     #[arg(long, value_name = "GLOBS", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
+    /// Create the cache even if a gate of its repositories has --caches none, and so does not check it
+    #[arg(long, conflicts_with_all = ["migrate", "follow"])]
+    pub(crate) ungated: bool,
     /// Registry for which containerd uses this cache as a mirror, as image names spell it, such as docker.io
     #[arg(long, value_name = "HOST")]
     pub(crate) mirror_of: Option<String>,

@@ -94,7 +94,9 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     for platform in args.platforms.iter().flatten().filter(|platform| !platform.is_common()) {
         eprintln!("warning: {platform} is no common platform, such as linux/amd64 or linux/arm64; check its spelling");
     }
-    let request = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT);
+    let mut parameters = vec![("prefix", prefix)];
+    parameters.extend(args.ungated.then_some(("ungated", "true")));
+    let request = client.call(&SET_UPSTREAM, &parameters).body(&wanted).within(CHANGE_TIMEOUT);
     let report = request.if_match(old.etag_or_absent(|old| old.revision)).await?;
     let has_new_source = args.remote.url.is_some() && old.kept().is_some();
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data, prefix))?;
@@ -102,14 +104,14 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
         eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
     }
-    if let Some(tags) = &report.data.deselected {
-        eprintln!("warning: {}", describe_deselected(tags, site));
+    if let Some((tags, site)) = report.data.deselected.as_ref().zip(site) {
+        eprintln!("{}", describe_deselected(tags, site));
     }
     if site.is_some() && (args.tags.is_some() || !args.only.is_empty() || has_new_source) {
         warn_about_selection(&client, prefix).await;
     }
-    if !wanted.migrate && site.is_none_or(|site| site.tags.is_some()) {
-        warn_about_gates(&client, prefix, site.is_some()).await;
+    if site.is_some_and(|site| site.tags.is_some()) {
+        warn_about_gates(&client, prefix).await;
     }
     let kind = site.map_or(if wanted.migrate { "migration from" } else { "cache of" }, |_| "site of");
     let mut lines = vec![format!("{}: {kind} {}", prefix_label(prefix), wanted.url)];
@@ -121,7 +123,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
-    finish(&args.query, &report.json, &lines, site.is_some() || report.data.deselected.is_none())
+    finish(&args.query, &report.json, &lines, true)
 }
 
 /// The node keeps an omitted value. Only a cluster that has finished its upgrade accepts one.
@@ -131,33 +133,19 @@ fn ignores_residency(args: &UpstreamSetArgs, old: &SettingReplacement<UpstreamRe
 }
 
 /// A site fetches the tags that it does not select when a client pulls them, and no gate checks these.
-async fn warn_about_gates(client: &NodeClient, prefix: &str, is_site: bool) {
+async fn warn_about_gates(client: &NodeClient, prefix: &str) {
     let Ok(listed) = client.call(&LIST_GATES, &[("prefix", prefix)]).await else { return };
-    let gates = listed.data.gates;
-    if is_site && !gates.is_empty() {
+    if !listed.data.gates.is_empty() {
         eprintln!("warning: the prefix has a gate, but it does not check pulls of tags that the site does not select");
-    } else if gates.iter().any(|gate| gate.caches.is_none()) {
-        eprintln!(
-            "warning: the prefix has a gate that does not check pulls through a cache; add --caches with `portolan gate \
-             set`, or promote from the cache"
-        );
     }
 }
 
-/// Names the stored tags that a change leaves out. Without `site`, they are those of a cache.
-pub(super) fn describe_deselected(
-    DeselectedTags { count, names }: &DeselectedTags,
-    site: Option<&UpstreamReport>,
-) -> String {
-    let tags = counted(*count as u64, "stored tag");
-    let mut text = site.map_or_else(
-        || format!("the cache still serves {tags} that --only now excludes; remove each with `portolan image rm`:"),
-        |site| {
-            let keep = duration_text(site.keep_ms.unwrap_or_default());
-            format!("the site no longer selects {tags}; each stays for {keep} from now or from its last pull:")
-        },
+fn describe_deselected(DeselectedTags { count, names }: &DeselectedTags, site: &UpstreamReport) -> String {
+    let mut text = format!(
+        "warning: the site no longer selects {}; each stays for {} from now or from its last pull:",
+        counted(*count as u64, "stored tag"),
+        duration_text(site.keep_ms.unwrap_or_default())
     );
-
     text.extend(names.iter().take(NAMED_TAGS).map(|name| format!("\n  {name}")));
     if *count > NAMED_TAGS {
         text.push_str(&format!("\n  and {} more", count - NAMED_TAGS));

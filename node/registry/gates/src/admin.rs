@@ -234,9 +234,8 @@ impl GateAdmin {
             return Err(invalid(format_args!("a minimum age of {age} is out of range; give 1s to 90d")));
         }
 
-        let is_within =
-            |cache: &UpstreamRow| !cache.migrates && cache.follow.is_none() && cache.prefix.contains(prefix);
-        let is_cached = self.state.reader.at_level(SIGNING, "gates").await?.read(upstreams)?.iter().any(is_within);
+        let overlaps = |cache: &UpstreamRow| cache.is_plain_cache() && cache.prefix.overlaps(prefix);
+        let is_cached = self.state.reader.at_level(SIGNING, "gates").await?.read(upstreams)?.iter().any(overlaps);
         let mode = match wanted.caches.unwrap_or(is_cached.then_some(CacheMode::Moves)) {
             None if wanted.min_age_ms.is_some() => {
                 return Err(invalid("--min-age concerns only caches; add --caches moves or --caches all"));

@@ -198,7 +198,7 @@ pub struct GateSettings {
     pub severity: Option<SeveritySettings>,
     /// What it checks in caches. `moves`: a stored tag follows its upstream only to an image that passes. `all`: in
     /// addition, the first pull of an image is refused until it passes; this excludes `tags`. `null`: pulls pass.
-    /// The default is `moves` if the prefix is within a cache, and otherwise `null`.
+    /// The default is `moves` if the prefix is within or above a cache, and otherwise `null`.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<OpenEnum<CacheMode>>")]
     pub caches: Option<Option<CacheMode>>,

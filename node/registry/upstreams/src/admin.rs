@@ -12,12 +12,16 @@ use crate::site_settings::{checked_following, deselected, ignores_residency, res
 use crate::table::Upstreams;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
+use portolan_meta::access::find_grant;
+use portolan_meta::gate::gates;
+use portolan_meta::id::PrincipalId;
 use portolan_meta::keyring::sealed;
 use portolan_meta::level::{FLEETS, SITE_RESIDENCY, SITES, UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::row::NodeRow;
+use portolan_meta::row::{NodeRow, Role};
 use portolan_meta::site;
 use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
+use portolan_meta::view::View;
 use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
@@ -56,12 +60,13 @@ impl Upstreams {
     }
 
     /// Signs in at a registry, and makes it the upstream of a prefix. With `expected`, the upstream must still have that
-    /// revision, also after the sign-in.
+    /// revision, also after the sign-in. With `is_ungated`, a new cache may have gates that check no caches.
     pub fn set(
         &self,
         prefix: RepoPrefix,
         mut wanted: UpstreamSettings,
         expected: Option<u64>,
+        is_ungated: bool,
         is_dry_run: bool,
     ) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
@@ -81,6 +86,7 @@ impl Upstreams {
             if expected.is_some_and(|expected| expected != known.as_ref().map_or(0, |known| known.revision)) {
                 return Err(RegistryError::SettingsChanged);
             }
+            state.read(|view| if is_ungated { Ok(()) } else { check_gates(view, known.as_ref(), &row) })?;
             let deselected = self.deselected(known.clone(), row.clone()).await?;
 
             // A client that does not know the option must not make a site delete its restricted tags.
@@ -90,7 +96,7 @@ impl Upstreams {
             let change = |row, credentials| UpstreamChange::Set { row, credentials, expected, respects_residency };
 
             let kept = state.read(|view| {
-                let Some(known) = known.filter(|known| known.origin == row.origin && !has_new_login) else {
+                let Some(known) = known.clone().filter(|known| known.origin == row.origin && !has_new_login) else {
                     return Ok(None);
                 };
                 row.realm = known.realm;
@@ -101,6 +107,10 @@ impl Upstreams {
                 .filter(|login| !login.is_empty())
                 .map(String::into_bytes)
                 .or_else(|| Some(kept.as_ref()?.expose().to_vec()));
+            if login.is_some() || row.credential_helper.is_some() {
+                state.read(|view| check_readers(view, known.as_ref(), &row, node.state.reader.now_ms()))?;
+            }
+
             let old = state.read(|view| node.credentials.decrypt(view, &name)).ok().flatten();
             let old = old.map(|old| old.expose().to_vec()).unwrap_or_default();
             let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
@@ -149,7 +159,7 @@ impl Upstreams {
         old: Option<UpstreamRow>,
         new: UpstreamRow,
     ) -> Result<Option<DeselectedTags>, RegistryError> {
-        let Some(old) = old.filter(|old| !old.migrates && !new.migrates) else { return Ok(None) };
+        let Some(old) = old.filter(|old| old.follow.is_some()) else { return Ok(None) };
         let state = self.node.state.reader.local();
         Ok(self.node.state.long_reads.run(move || state.read(|view| deselected(view, &old, &new))).await??)
     }
@@ -393,6 +403,50 @@ impl Upstream {
             comparison: health.comparison.map(|pass| import_report(pass, now_ms)),
         })
     }
+}
+
+/// Refuses a new cache whose images would bypass a gate of their prefix.
+fn check_gates(view: &dyn View, old: Option<&UpstreamRow>, new: &UpstreamRow) -> Result<(), RegistryError> {
+    if !new.is_plain_cache() || old.is_some_and(UpstreamRow::is_plain_cache) {
+        return Ok(());
+    }
+
+    let bypassed = gates(view)?.into_iter().find(|gate| gate.caches.is_none() && gate.prefix.overlaps(&new.prefix));
+    let Some(gate) = bypassed else { return Ok(()) };
+
+    let prefix = gate.prefix.as_argument();
+    let reason = format!(
+        "the gate of {prefix} checks no caches, so pulls through this cache would bypass it; first run `portolan gate \
+         set {prefix} --caches moves`, or give --ungated to `portolan upstream set`"
+    );
+    Err(UpstreamError::Conflict(reason).into())
+}
+
+/// Refuses to begin serving all images of a login to anonymous clients. The new settings have a login.
+fn check_readers(
+    view: &dyn View,
+    old: Option<&UpstreamRow>,
+    new: &UpstreamRow,
+    now_ms: u64,
+) -> Result<(), RegistryError> {
+    let public = find_grant(view, &[PrincipalId::ANYONE], &new.prefix, Role::Reader, now_ms)?;
+    if public.is_none() || !new.is_unlimited_cache() {
+        return Ok(());
+    }
+
+    // Such a cache of an earlier version still has to get a new password.
+    if let Some(old) = old.filter(|old| old.origin == new.origin && old.namespace == new.namespace)
+        && old.shares_whole_login(view)?
+    {
+        return Ok(());
+    }
+
+    let reason = format!(
+        "anyone may read {}, so clients without credentials would get every image that the login can pull, also \
+         private ones; name the wanted repositories with --only, such as 'library/*', or '*' for all",
+        new.prefix.as_argument()
+    );
+    Err(UpstreamError::Conflict(reason).into())
 }
 
 fn import_report(ImportRow { is_last, began_ms, ended_ms, progress, .. }: ImportRow, now_ms: u64) -> ImportReport {

@@ -297,7 +297,8 @@ async fn only_an_explicit_null_ends_the_check_of_moves_and_the_limit_of_the_data
     for (prefix, settings, expected) in [
         ("team/hub", &omitted, json!(["moves", 720 * HOUR_MS])),
         ("team/hub/library", &omitted, json!(["moves", 720 * HOUR_MS])),
-        ("team", &omitted, json!([null, 720 * HOUR_MS])),
+        ("team", &omitted, json!(["moves", 720 * HOUR_MS])),
+        ("team/app", &omitted, json!([null, 720 * HOUR_MS])),
         ("team/hub", &ended, json!([null, null])),
     ] {
         let gate = cache.admin.change("PUT", &format!("gates?prefix={prefix}"), settings).await;

@@ -1,13 +1,13 @@
 //! Sends one write to its endpoint, or its dry run.
 
 use super::entry::{SettingEntry, SettingKind, SettingName};
+use super::gate_defaults::decides_gates;
 use super::plan::{SettingsPlan, requirements, signer_of, upstream_of};
 use super::requests;
 use super::steps::SettingWrite;
 use crate::cli::identity;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::counted;
-use crate::commands::upstream::describe_deselected;
 use crate::endpoint_request::EndpointRequest;
 use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_api::endpoints::access::SET_ACCESS;
@@ -67,6 +67,13 @@ impl SettingSender<'_> {
         let is_new = |other: &SettingName| plan.wanted.contains_key(other) && !plan.current.contains_key(other);
         match name.kind {
             SettingKind::Robot | SettingKind::Group | SettingKind::Import => false,
+            // The node refuses this role until the caches below its prefix have their `only`.
+            SettingKind::Role(_) if name.name == "anyone" => !plan.wanted.iter().any(|(other, upstream)| {
+                let is_changed = |old: &SettingEntry| old.values != upstream.values || !upstream.secrets.is_empty();
+                other.kind == SettingKind::Upstream
+                    && name.prefix.contains(&other.prefix)
+                    && plan.current.get(other).is_some_and(is_changed)
+            }),
             SettingKind::Role(_) => {
                 ![SettingKind::Robot, SettingKind::Group].iter().any(|kind| is_new(&kind.named(&name.name)))
             }
@@ -99,6 +106,9 @@ impl SettingSender<'_> {
         }
         parameters
             .extend(self.write.after.as_ref().is_some_and(|entry| entry.is_unchecked).then_some(("unchecked", "true")));
+        if *kind == SettingKind::Upstream && decides_gates(&self.write.name, &self.plan.wanted, &self.plan.target) {
+            parameters.push(("ungated", "true"));
+        }
         parameters.extend(self.is_dry_run.then_some(("all", "true")));
         parameters.retain(|(key, _)| endpoint.route.declares(key));
         parameters.extend(self.is_dry_run.then_some(("dry_run", "true")));
@@ -122,11 +132,7 @@ impl SettingSender<'_> {
             }
             SettingKind::Signer => drop(self.call(&SET_SIGNER).body(&requests::signer(entry)).await?),
             SettingKind::Upstream => {
-                let wanted = requests::upstream(entry);
-                let report = self.call(&SET_UPSTREAM).body(&wanted).await?.data;
-                let still_served = report.deselected.filter(|_| wanted.follow != Some(true));
-                effects.warnings.extend(still_served.map(|tags| describe_deselected(&tags, None)));
-                effects.secrets = report.changed;
+                effects.secrets = self.call(&SET_UPSTREAM).body(&requests::upstream(entry)).await?.data.changed;
             }
             SettingKind::Prefix => return self.set_prefix(entry).await,
             SettingKind::Gate => {

@@ -222,6 +222,29 @@ fn a_new_gate_gets_the_defaults_and_a_stored_one_keeps_none() {
 }
 
 #[test]
+fn a_gate_above_a_new_cache_checks_it_unless_the_file_says_none() {
+    let gate = "prefixes.hub.gate.deny_severity = ['high']\n";
+    let cache = |name: &str| format!("prefixes.'hub/{name}'.upstream.url = 'https://docker.io'\n");
+    let one = format!("{gate}{}", cache("a"));
+    let two = format!("{one}{}", cache("b"));
+    let unchecked = format!("{two}prefixes.hub.gate.caches = 'none'");
+    let hub = SettingKind::Gate.at(&RepoPrefix::parse("hub").unwrap(), "");
+
+    for (before, after, expected) in
+        [("", &one, Some("moves")), (&one, &one, None), (&one, &two, Some("moves")), (&one, &unchecked, None)]
+    {
+        let plan = SettingsPlan::new(&file(after), &cluster(before), false);
+        assert_eq!(plan.wanted[&hub].text("caches").as_deref(), expected, "{before} -> {after}");
+    }
+
+    let added = SettingKind::Upstream.at(&RepoPrefix::parse("hub/a").unwrap(), "");
+    for (after, expected) in [(&one, true), (&cache("a"), false)] {
+        let plan = SettingsPlan::new(&file(after), &cluster(gate), false);
+        assert_eq!(super::gate_defaults::decides_gates(&added, &plan.wanted, &plan.target), expected, "{after}");
+    }
+}
+
+#[test]
 fn only_the_weaker_direction_of_a_change_has_a_warning() {
     let warnings = |before: &str, after: &str| {
         // A cluster stores `none` as an absent key.

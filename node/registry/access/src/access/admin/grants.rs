@@ -16,6 +16,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query::calendar;
 use portolan_meta::row::{BUILT_IN, GrantRow, Role};
 use portolan_meta::time_lead::Calendar;
+use portolan_meta::upstream::upstreams;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
 use portolan_registry_base::protections::{self, SettingValues, keys, moment_text};
@@ -83,7 +84,8 @@ impl AccessAdmin {
         // This node may not know the end of the existing role yet.
         let rows = self.changes.control.rows();
         let keeps_end = wanted.ttl_ms == Lifetime::Omitted && wanted.ends_at.is_none();
-        if keeps_end {
+        let is_public = holder == PrincipalId::ANYONE && *role == Role::Reader;
+        if keeps_end || is_public {
             rows.confirm().await?;
             self.changes.author(by, &right).await?;
         }
@@ -93,6 +95,10 @@ impl AccessAdmin {
             // A proposal with the same end could undo a concurrent revocation.
             let unconfirmed = if is_dry_run { Vec::new() } else { self.changes.unconfirmed().await? };
             return Ok(GrantsChange { grants: rows.read(read)?, unconfirmed, warnings: Vec::new() });
+        }
+
+        if is_public && !is_held {
+            rows.read(|view| check_caches(view, prefix))?;
         }
 
         let calendar = rows.read(calendar)?;
@@ -209,6 +215,22 @@ impl AccessAdmin {
             None => Ok(self.changes.find(None, name).await?.0),
         }
     }
+}
+
+/// Refuses to make a prefix public if a cache in it serves everything that its login can pull.
+fn check_caches(view: &dyn View, prefix: &RepoPrefix) -> Result<(), RegistryError> {
+    for cache in upstreams(view)? {
+        if prefix.contains(&cache.prefix) && cache.shares_whole_login(view)? {
+            let name = cache.prefix.as_argument();
+            let reason = format!(
+                "clients without credentials would get every image that the login of the cache {name} can pull, also \
+                 private ones; first name the wanted repositories, as in `portolan upstream set {name} --only \
+                 'library/*'`, or '*' for all"
+            );
+            return Err(invalid("principal", reason).into());
+        }
+    }
+    Ok(())
 }
 
 /// Parses `next` of a page, such as `412:team/app`.
