@@ -4,7 +4,7 @@
 //! - `base`, `token`: the version check and access tokens.
 //! - `manifests`, `listing`: manifests, and the lists of tags, repositories and referrers.
 //! - `blobs`, `multipart`, `blob_delta`: whole blobs, ranges and deltas.
-//! - `uploads`: upload sessions and mounts.
+//! - `uploads`, `refused_mount`: upload sessions and mounts.
 
 pub(crate) mod base;
 mod blob_delta;
@@ -12,5 +12,6 @@ pub(crate) mod blobs;
 pub mod listing;
 pub(crate) mod manifests;
 mod multipart;
+mod refused_mount;
 pub(crate) mod token;
 pub(crate) mod uploads;

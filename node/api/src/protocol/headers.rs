@@ -78,14 +78,18 @@ pub(crate) fn session_range(length: u64) -> HeaderValue {
 /// Shows the client where to continue an upload session. `Location` is relative, so that it is correct behind every
 /// proxy. Ollama needs an absolute one, and prefers `Docker-Upload-Location`, which no other client reads.
 pub(crate) fn session(headers: &mut HeaderMap, repo: &RepoName, progress: &UploadProgress, external_url: Option<&str>) {
-    let UploadProgress { id, length } = progress;
+    session_at(headers, repo, &progress.id.to_string(), progress.length, external_url);
+}
+
+/// Like [`session`], for any id.
+pub(crate) fn session_at(headers: &mut HeaderMap, repo: &RepoName, id: &str, length: u64, external_url: Option<&str>) {
     let path = format!("/v2/{repo}/blobs/uploads/{id}");
     if let Some(external_url) = external_url {
         headers.insert(UPLOAD_LOCATION, text(format!("{external_url}{path}")));
     }
     headers.insert(LOCATION, text(path));
-    headers.insert(UPLOAD_UUID, text(id.to_string()));
-    headers.insert(RANGE, session_range(*length));
+    headers.insert(UPLOAD_UUID, text(id));
+    headers.insert(RANGE, session_range(length));
 }
 
 pub(crate) fn blob_created(repo: &RepoName, digest: &Digest) -> Response<Body> {

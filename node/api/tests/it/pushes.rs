@@ -1,6 +1,6 @@
 //! Pushes with the requests that common clients send.
 
-use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, header, location, manifest, random};
+use crate::support::{ADMIN_TOKEN, IMAGE, INDEX, Server, assert_error, descriptor, header, location, manifest, random};
 use portolan_oci::{Algorithm, Digest};
 use portolan_testing::Setup;
 use serde_json::json;
@@ -177,6 +177,43 @@ async fn a_mount_requires_a_repository_that_shows_the_blob() {
         assert_eq!(other.status(), 202, "{query}");
         assert!(header(&other, "Location").starts_with("/v2/d/blobs/uploads/1."), "{query}");
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_mount_takes_no_blob_out_of_never_outside() {
+    let server = Server::start().await;
+    let client = server.client(1);
+    let admin = client.with_token(ADMIN_TOKEN);
+    let cluster = admin.report_until("cluster", |report| report["nodes"][0]["region"].is_string()).await;
+    let policy = json!({"regions": {"never_outside": [cluster["nodes"][0]["region"]]}});
+    admin.change("PUT", "repos?prefix=legal", &policy).await;
+    let bytes = random(5, 1000);
+    let digest = client.push_blob("legal/app", &bytes).await;
+    let mount =
+        async |repo: &str, query: &str| client.send("POST", &format!("/v2/{repo}/blobs/uploads/?mount={query}")).await;
+    let from_legal = format!("{digest}&from=legal/app");
+
+    assert_eq!(mount("legal/other", &from_legal).await.status(), 201);
+
+    // Clients would upload the blob after an error status, so the error is the response to their bytes.
+    let refused = mount("team/app", &from_legal).await;
+    assert_eq!(refused.status(), 202);
+    let session = header(&refused, "Location");
+    let error = assert_error(client.patch(&session, None, bytes.clone()).await, 403, "DENIED").await;
+    assert!(error.errors[0].message.starts_with("the blobs of legal/app must stay in"), "{error:?}");
+    assert_error(client.finish(&session, &digest.to_string()).await, 403, "DENIED").await;
+
+    // Without a source, or with one that lacks the blob, the client has its bytes from elsewhere.
+    for query in [digest.to_string(), format!("{digest}&from=legal/empty")] {
+        let started = mount("team/app", &query).await;
+        assert_eq!(started.status(), 202, "{query}");
+        assert!(header(&started, "Location").starts_with("/v2/team/app/blobs/uploads/1."), "{query}");
+    }
+    assert_eq!(client.send("HEAD", &format!("/v2/team/app/blobs/{digest}")).await.status(), 404);
+
+    client.push_blob("base", &bytes).await;
+    assert_eq!(mount("team/app", &from_legal).await.status(), 201);
     server.stop().await;
 }
 

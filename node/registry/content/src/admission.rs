@@ -2,9 +2,11 @@
 //! as immutable tags, belong to the apply instead. A restore from the trash only undoes a deletion, and is not checked.
 
 use crate::gating::TagGates;
+use portolan_meta::placement::{is_shared_as_widely, residency_conflict};
+use portolan_meta::query;
 use portolan_meta::upstream::upstream_of;
-use portolan_oci::RepoName;
-use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::error::{GateError, RegistryError, UpstreamError};
 use portolan_registry_base::state::{StateReader, StateServices};
 use portolan_registry_deletion::lifecycle::UsageReports;
 use std::sync::Arc;
@@ -67,5 +69,27 @@ impl WriteAdmission {
                 WriteKind::Upload | WriteKind::Mount | WriteKind::Manifest,
             ) => Ok(()),
         }
+    }
+
+    /// Checks that a mount does not let further regions store a blob that `never-outside` restricts. Returns false if
+    /// the check has found that `from` lacks the blob.
+    pub(crate) async fn admit_mount(
+        &self,
+        from: &RepoName,
+        repo: &RepoName,
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        let Some(reason) = self.reader.local().read(|view| residency_conflict(view, from, repo))? else {
+            return Ok(true);
+        };
+
+        // A node that lags would miss a new blob of `from`, and the client would upload it.
+        let state = self.reader.linearizable().await?;
+        if state.read(|view| query::visible_blob(view, from, digest))?.is_none() {
+            return Ok(false);
+        }
+
+        let is_shared = state.read(|view| is_shared_as_widely(view, digest, repo))?;
+        if is_shared { Ok(true) } else { Err(GateError::Denied(reason).into()) }
     }
 }

@@ -5,6 +5,7 @@ use super::{
     view_with_blob,
 };
 use crate::limits::PLACEMENT_REPOS;
+use crate::placement::{is_shared_as_widely, residency_conflict};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::any;
 use proptest::sample::select;
@@ -81,6 +82,31 @@ fn the_policies_are_combined_once_for_all_topologies() {
 
     assert!(std::ptr::eq(policies.placements(), clone.placements()));
     assert!(std::ptr::eq(policies.name_ranges(), clone.name_ranges()));
+}
+
+#[test]
+fn a_restricted_layer_passes_only_to_repositories_that_permit_no_further_region() {
+    let policies = [
+        ("legal", Regions::NeverOutside(["eu".to_owned(), "us".to_owned()].into())),
+        ("narrow", never_outside("eu")),
+        ("other", never_outside("ap")),
+        ("cached", Regions::Only(["eu".to_owned()].into())),
+    ];
+    let restricted = view_with_blob(&["legal/app".to_owned()], &layer(), &policies);
+    let shared = view_with_blob(&["legal/app".to_owned(), "base".to_owned()], &layer(), &policies);
+    let from = "legal/app".parse().unwrap();
+
+    for (name, is_within) in [("legal/b", true), ("narrow", true), ("other", false), ("cached", false), ("team", false)]
+    {
+        let to = name.parse().unwrap();
+
+        let conflict = residency_conflict(&restricted, &from, &to).unwrap();
+
+        assert_eq!(conflict.is_none(), is_within, "{name}");
+        assert!(conflict.is_none_or(|reason| reason.contains("must stay in eu,us")), "{name}");
+        assert_eq!(is_shared_as_widely(&restricted, &layer(), &to).unwrap(), is_within, "{name}");
+        assert!(is_shared_as_widely(&shared, &layer(), &to).unwrap(), "{name}");
+    }
 }
 
 proptest! {

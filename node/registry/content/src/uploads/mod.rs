@@ -254,7 +254,7 @@ impl Uploads {
     /// uploads it again.
     ///
     /// # Errors
-    /// `NoQuorum`.
+    /// `NoQuorum`, `NotConfirmed`; `Gate` if `never-outside` keeps the blob out of a region that `repo` permits.
     pub async fn mount(
         &self,
         origin: WriteOrigin,
@@ -268,6 +268,11 @@ impl Uploads {
             return Ok(false);
         }
         for from in from {
+            // An upstream has the blob under the name of `repo` too, so the cache would download it anyway.
+            if origin != WriteOrigin::Upstream && !self.admission.admit_mount(from, repo, digest).await? {
+                continue;
+            }
+
             let (repo, from, pin_ms) = (repo.clone(), from.clone(), self.pin_ms);
             match self.writer.propose(Command::MountBlob { repo, from, digest: *digest, pin_ms }).await? {
                 Outcome::Done => return Ok(true),

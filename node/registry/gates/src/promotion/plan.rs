@@ -9,10 +9,10 @@ use portolan_meta::gate::{self, TagEvidence};
 use portolan_meta::id::RepoId;
 use portolan_meta::immutable::immutable;
 use portolan_meta::manifest_tree::for_each_group;
-use portolan_meta::policy::Regions;
+use portolan_meta::placement::residency_conflict;
+use portolan_meta::query;
 use portolan_meta::row::ChildKind;
 use portolan_meta::view::{View, ViewError};
-use portolan_meta::{policies, query};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::contents::contents;
 use portolan_registry_base::error::{GateError, RegistryError};
@@ -184,14 +184,7 @@ fn objections(view: &dyn View, wanted: &ReleasedTag) -> Result<Vec<RegistryError
     if let Some(row) = query::repo(view, repo)? {
         errors.extend(immutable(view, (repo, row.id), std::slice::from_ref(tag), digest)?.map(refused));
     }
-    if let Regions::NeverOutside(allowed) = policies::effective(view, from)?.regions
-        && !matches!(policies::effective(view, repo)?.regions, Regions::NeverOutside(own) if own.is_subset(&allowed))
-    {
-        let allowed = Vec::from_iter(allowed).join(",");
-        let reason = format!(
-            "the blobs of {from} must stay in {allowed}, but {repo} may store them elsewhere; run `portolan repo set \
-             {repo} --never-outside {allowed}`, or choose another destination"
-        );
+    if let Some(reason) = residency_conflict(view, from, repo)? {
         errors.push(GateError::Denied(reason).into());
     }
     Ok(errors)
