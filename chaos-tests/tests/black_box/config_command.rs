@@ -27,6 +27,8 @@ fn documented_file(folder: &Path) -> Result<String> {
     {
         std::fs::write(folder.join(name), pem)?;
     }
+    std::fs::copy(folder.join("node.pem"), folder.join("registry.pem"))?;
+    std::fs::copy(folder.join("node.key"), folder.join("registry.key"))?;
     let text = example("docs/member-list.md", "toml", "members")?;
     replace_required(&text, "/etc/portolan", &folder.display().to_string())
 }

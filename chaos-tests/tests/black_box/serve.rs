@@ -19,6 +19,11 @@ const WITHIN: Duration = Duration::from_secs(60);
 const MEMBER_LIST_PAGE: &str = "docs/member-list.md";
 const NAMES: [&str; 3] = ["eu-west-1", "us-east-1", "ap-south-1"];
 
+/// Texts in the configuration of the page, with their replacements.
+const OPEN: (&str, &str) = ("mode = \"enforce\"", "mode = \"open\"");
+const PLAIN_HTTP: (&str, &str) =
+    ("tls_cert = \"/etc/portolan/registry.pem\"\ntls_key = \"/etc/portolan/registry.key\"", "plain_http = true");
+
 /// A node of a cluster with a fixed member list.
 struct Node {
     config: PathBuf,
@@ -63,9 +68,18 @@ fn start(config: &Path) -> Result<Child> {
     Ok(Command::new(binary()).args(["serve", "--config"]).arg(config).stderr(log).kill_on_drop(true).spawn()?)
 }
 
-/// Follows the steps in `docs/member-list.md` within `folder`, with addresses of this machine. `public` replaces the
-/// line about TLS.
-async fn follow_the_member_list_page(folder: &Path, public: &str) -> Result<Vec<Node>> {
+/// Creates `registry.pem` and `registry.key`, and returns the path of the certificate.
+async fn create_registry_certificate(folder: &Path) -> Result<String> {
+    let command = "openssl req -x509 -newkey rsa:2048 -nodes -days 9 -subj /CN=registry \
+                -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
+                -keyout registry.key -out registry.pem";
+    tool::run_in(WITHIN, Some(folder), "bash", &["-ec", command]).await?;
+    Ok(folder.join("registry.pem").display().to_string())
+}
+
+/// Follows the steps in `docs/member-list.md` within `folder`, with addresses of this machine, and with these changes
+/// of the configuration.
+async fn follow_the_member_list_page(folder: &Path, changes: &[(&str, &str)]) -> Result<Vec<Node>> {
     let recipe = example(MEMBER_LIST_PAGE, "sh", "openssl req")?;
     tool::run_in(WITHIN, Some(folder), "bash", &["-ec", &recipe]).await?;
     let ports = free_ports(9)?;
@@ -74,7 +88,10 @@ async fn follow_the_member_list_page(folder: &Path, public: &str) -> Result<Vec<
         config = replace_required(&config, address, &format!("127.0.0.1:{}", ports[at]))?;
     }
     config = replace_required(&config, "/etc/portolan/ca.pem", &folder.join("ca.pem").display().to_string())?;
-    config = replace_required(&config, "plain_http = true", public)?;
+    for (from, to) in changes {
+        config = replace_required(&config, from, to)?;
+    }
+    config = config.replace("/etc/portolan/registry", &folder.join("registry").display().to_string());
     let mut nodes = Vec::new();
     for (at, name) in NAMES.iter().enumerate() {
         let region = name.trim_end_matches("-1");
@@ -114,6 +131,24 @@ async fn stop(nodes: &mut [Node]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_documented_configuration_refuses_anonymous_clients() -> Result<()> {
+    let test = "the_documented_configuration_refuses_anonymous_clients";
+    if !tool::installed_or_skip("openssl", test) || !tool::installed_or_skip("curl", test) {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let cert = create_registry_certificate(folder.path()).await?;
+    let mut nodes = follow_the_member_list_page(folder.path(), &[]).await?;
+
+    let push = format!("https://{}/v2/team/app/blobs/uploads/", nodes[0].registry);
+    let curl = ["-sS", "--cacert", &cert, "-o", "/dev/null", "-w", "%{http_code}", "-X", "POST", &push];
+    let status = tool::run(WITHIN, "curl", &curl).await?;
+
+    assert_eq!(status.trim(), "401");
+    stop(&mut nodes).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_connect_over_tls_with_certificates_from_files() -> Result<()> {
     if !tool::installed_or_skip("openssl", "clients_connect_over_tls_with_certificates_from_files")
         || !tool::installed_or_skip("curl", "clients_connect_over_tls_with_certificates_from_files")
@@ -121,13 +156,8 @@ async fn clients_connect_over_tls_with_certificates_from_files() -> Result<()> {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
-    let command = "openssl req -x509 -newkey rsa:2048 -nodes -days 9 -subj /CN=registry \
-                -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
-                -keyout registry.key -out registry.pem";
-    tool::run_in(WITHIN, Some(folder.path()), "bash", &["-ec", command]).await?;
-    let [cert, key] = ["registry.pem", "registry.key"].map(|name| folder.path().join(name).display().to_string());
-    let public = format!("tls_cert = \"{cert}\"\ntls_key = \"{key}\"");
-    let mut nodes = follow_the_member_list_page(folder.path(), &public).await?;
+    let cert = create_registry_certificate(folder.path()).await?;
+    let mut nodes = follow_the_member_list_page(folder.path(), &[OPEN]).await?;
     let server = format!("https://{}", nodes[1].registry);
     let program = binary();
     let program = program.to_str().ok_or("a path that is not UTF-8")?;
@@ -160,7 +190,7 @@ async fn a_rolling_restart_interrupts_no_pull() -> Result<()> {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
-    let mut nodes = follow_the_member_list_page(folder.path(), "plain_http = true").await?;
+    let mut nodes = follow_the_member_list_page(folder.path(), &[OPEN, PLAIN_HTTP]).await?;
     let image = Image::seeded(7, &[24 << 20, 40_000]);
     let client = |node: &Node| Registry::new(&node.registry, Duration::from_secs(30));
     client(&nodes[0]).push("roll/app", "v1", &image).await?;

@@ -88,6 +88,11 @@ pub(super) const THREE_MACHINES: PageGroup = PageGroup {
         "containerd successfully booted",
     ]),
     changes: &[
+        // The commands of the later pages do not sign in. `serve` tests the configuration with TLS and roles.
+        ("tls_cert = \"/etc/portolan/registry.pem\"\ntls_key = \"/etc/portolan/registry.key\"", "plain_http = true"),
+        ("mode = \"enforce\"", "mode = \"open\""),
+        // The configuration is not in `/etc`, where the command looks for the address of its node.
+        ("sudo portolan cluster status", "sudo portolan cluster status --server http://10.0.1.10:5000"),
         ("10.0.1.10", "{1}"),
         ("10.0.2.10", "{2}"),
         ("10.0.3.10", "{3}"),
