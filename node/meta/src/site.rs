@@ -7,6 +7,7 @@
 //!           "meta.site.change" revision:8               ChangeRow; removed with the events of its time
 //!           "meta.site.blob" digest                     PurgedBlobRow
 //!           "meta.site.report" principal:8 prefix       SiteRow
+//!           "meta.site.kept" principal:8 prefix         KeptLayers of its last report
 //!           "meta.site.count"                           number of these
 //!           "meta.site.lineage"                         after a restore, the id of the first cluster with this data
 //! site  sys "meta.site.progress" prefix                 FollowProgress
@@ -21,8 +22,8 @@ mod rows;
 
 pub use rows::{
     ChangeRow, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, FollowerRun, HubCommand, HubIdentity,
-    HubState, LostOrder, OriginAge, OriginAges, PrefixRevisions, PulledImage, PurgedBlobRow, PurgedRow, ResidencyRules,
-    Revision, SiteCursor, SiteName, SiteRow, SiteStatement,
+    HubState, KeptLayers, LostOrder, OriginAge, OriginAges, PrefixRevisions, PulledImage, PurgedBlobRow, PurgedRow,
+    ResidencyRules, Revision, SiteCursor, SiteName, SiteRow, SiteStatement,
 };
 
 use crate::codec::{encode, read};
@@ -85,6 +86,14 @@ pub fn report_keys(principal: PrincipalId) -> Vec<u8> {
 
 pub fn report_key(name: &SiteName) -> Vec<u8> {
     [&report_keys(name.principal), name.prefix.as_str().as_bytes()].concat()
+}
+
+pub fn kept_layers_keys(principal: PrincipalId) -> Vec<u8> {
+    [&b"meta.site.kept"[..], &principal.0.to_be_bytes()].concat()
+}
+
+pub fn kept_layers_key(name: &SiteName) -> Vec<u8> {
+    [&kept_layers_keys(name.principal), name.prefix.as_str().as_bytes()].concat()
 }
 
 pub fn progress_key(prefix: &RepoPrefix) -> Vec<u8> {
@@ -176,10 +185,17 @@ pub fn purged_blobs(view: &dyn View) -> Result<Vec<PurgedBlobRow>, ViewError> {
 pub fn site(view: &dyn View, name: &SiteName) -> Result<Option<SiteRow>, ViewError> {
     let Some(mut row) = read::<SiteRow>(view, Family::Sys, &report_key(name))? else { return Ok(None) };
     row.last.regions = residency::reported_regions(view, name)?;
+    row.last.kept_layers = kept_layers(view, name)?;
     Ok(Some(row))
 }
 
-/// Returns the sites whose prefixes overlap this one, without their [`SiteStatement::regions`].
+/// Returns the purged layers that a site of this hub has reported to keep.
+pub fn kept_layers(view: &dyn View, name: &SiteName) -> Result<KeptLayers, ViewError> {
+    Ok(read(view, Family::Sys, &kept_layers_key(name))?.unwrap_or_default())
+}
+
+/// Returns the sites whose prefixes overlap this one, without their [`SiteStatement::regions`] and
+/// [`SiteStatement::kept_layers`].
 pub fn sites(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<SiteRow>, ViewError> {
     let mut all = list(view, Family::Sys, REPORTS, None, MAX_SITES, |_, row: SiteRow| Some(row))?;
     all.retain(|row| prefix.overlaps(&row.last.name.prefix));

@@ -88,7 +88,7 @@ async fn a_hub_that_empties_its_trash_removes_nothing_at_a_site() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_purge_also_removes_the_earlier_images_with_the_layer_that_only_the_site_has() -> Result<()> {
+async fn a_site_keeps_and_reports_an_earlier_image_with_a_purged_layer_until_a_purge_names_that_layer() -> Result<()> {
     let fleet = Fleet::with_short_pins(true).await?;
     let unrelated = fleet.deliver("stable").await?;
     let builds = [1, 2].map(build_on_base);
@@ -102,6 +102,16 @@ async fn a_purge_also_removes_the_earlier_images_with_the_layer_that_only_the_si
 
     fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(leaked))).await?;
     fleet.wait_current().await?;
+    assert!(files_of(&fleet.site.cluster.nodes()[0].data, &leaked.layers[1].digest)?.is_empty());
+    pull_pinned(&fleet.site, earlier).await?;
+
+    let base = format!("{APP}@{}", leaked.layers[0].digest);
+    let listed = fleet.at_hub("site ls").await?;
+    assert!(listed.contains(&format!("purged layer {base} stays in {}", earlier.manifest.digest)), "{listed}");
+
+    fleet.purge_at_hub(&base).await?;
+    fleet.wait_current().await?;
+    assert!(!fleet.at_hub("site ls").await?.contains("purged layer"));
 
     fleet.site.set_offline(true);
     assert!(!is_stored(&fleet.site, earlier).await?);
@@ -123,7 +133,8 @@ async fn a_held_image_of_another_repository_outlasts_the_purge_of_its_base_until
     fleet.collect_at_hub(WEB, &[&held, &unused]).await?;
 
     let output = fleet.purge_at_hub(&pinned(&leaked)).await?;
-    assert!(output.code == Some(0) && output.stderr.contains("keep the held images"), "{}", output.stderr);
+    assert!(output.code == Some(0) && output.stderr.contains("sites keep a removed layer"), "{}", output.stderr);
+    fleet.purge_at_hub(&format!("{APP}@{}", leaked.layers[0].digest)).await?;
     fleet.wait_current().await?;
     fleet.site.client.pull_and_compare(WEB, &held_digest, &held).await?;
     assert!(files_of(&fleet.site.cluster.nodes()[0].data, &unused.layers[1].digest)?.is_empty());
@@ -161,6 +172,7 @@ async fn a_hold_that_has_ended_during_a_long_stop_still_outlasts_the_purge_of_it
     fleet.site.cluster.kill(0).await?;
     set_clock(&fleet.site.cluster, 0, "+30d")?;
     fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
+    fleet.purge_at_hub(&format!("{APP}@{}", leaked.layers[0].digest)).await?;
     fleet.site.cluster.restart(0)?;
     fleet.wait_current().await?;
     eventually("the wait after the stop", async || {

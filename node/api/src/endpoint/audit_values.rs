@@ -113,13 +113,13 @@ mod tests {
         claims class client_id cluster copies count credential_helper cut_off_limit_ms database delta_saved_bytes \
         deny destination done dry_run enabled ends_at error every_ms exclude filter finished follow follower \
         following_ms for_ms format from grace_ms group groups groups_claim home identities identity if_match \
-        ignore_never_outside images immutable include_unfixed java_database keep_ms kind label lacking lag_ms ldap \
-        limits live machine_credentials max_database_age_ms migrate min_age_ms mirror_host mirror_of mode name \
-        name_attribute names networks never_outside no_attachments node oidc on only overlap_ms override overwrite \
-        partial partition platforms predicate_type preferred_regions prefix principal provider pulled quota_bytes \
-        reason records redirect region regions rehearse remove_members replaces report required_claims requirements \
-        restore_ms retention role scopes secret severity signers source sse sse_kms_key subjects tag_reads tags \
-        take_over to ttl_ms users uses version via virtual_hosted wait within_ms without_platform";
+        ignore_never_outside images immutable include_unfixed java_database keep_ms kept_layers kind label lacking \
+        lag_ms ldap limits live machine_credentials max_database_age_ms migrate min_age_ms mirror_host mirror_of mode \
+        name name_attribute names networks never_outside no_attachments node oidc on only overlap_ms override \
+        overwrite partial partition platforms predicate_type preferred_regions prefix principal provider pulled \
+        quota_bytes reason records redirect region regions rehearse remove_members replaces report required_claims \
+        requirements restore_ms retention role scopes secret severity signers source sse sse_kms_key subjects \
+        tag_reads tags take_over to ttl_ms users uses version via virtual_hosted wait within_ms without_platform";
 
     fn collect_fields<'a>(api: &'a Value, schema: &'a Value, found: &mut BTreeSet<&'a str>) {
         found.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, _)| name.as_str()));

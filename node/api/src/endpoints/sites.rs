@@ -144,11 +144,15 @@ async fn permit_prefix(call: &AdminCall, identity: &Identity, prefix: &RepoPrefi
 
 async fn list(call: AdminCall, subject: SitesSubject) -> Result<SitesReport, ApiError> {
     let mut report = call.registry.hub.sites(subject).await?;
-    // Errors and withheld tags may name any repository of their site.
-    for site in report.sites.iter_mut().filter(|site| site.error.is_some() || site.withheld > 0) {
+    // Errors, withheld tags and kept layers may name any repository of their site.
+    for site in &mut report.sites {
+        if site.error.is_none() && site.withheld == 0 && site.kept_layers.is_empty() {
+            continue;
+        }
         if !call.may_inspect(&site.prefix.scope())? {
             site.error = site.error.take().map(|_| "only readers of its whole prefix see the cause".to_owned());
             site.withheld_tags.clear();
+            site.kept_layers.clear();
         }
     }
     Ok(report)

@@ -20,8 +20,8 @@ use std::time::Duration;
 const PURGE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Sites keep images longer than their hub.
-const SITE_WARNING: &str = "sites also remove their earlier images with one of the removed layers, but keep the held images \
-                            of other repositories; to remove those too, purge REPOSITORY@DIGEST-OF-THE-LAYER";
+const SITE_WARNING: &str = "sites keep a removed layer that their other images contain; `portolan site ls` lists these layers, \
+                            and if a secret may be there, purge them too";
 
 /// Removes an image, or the trash below a prefix. On a terminal, the user confirms that.
 ///

@@ -7,9 +7,12 @@ use super::terminal::{render_table, table};
 use crate::cli::{SiteCommand, SiteListArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use portolan_api::endpoints::sites::{LIST_SITES, REMOVE_SITE};
+use portolan_oci::Digest;
 use portolan_process::error::CommandError;
 use portolan_registry::SitesReport;
 use portolan_units::rounded::counted;
+use portolan_units::text::printable;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Runs a subcommand.
 ///
@@ -76,5 +79,20 @@ fn render(report: &SitesReport) -> Vec<String> {
         rows.add_row(cells.into_iter().chain(has_image));
         errors.extend(site.remark().map(|remark| format!("{}: {remark}", site.name)));
     }
+    errors.extend(kept_layer_lines(report));
     [render_table(&rows), String::new()].into_iter().chain(errors).chain([report.summary()]).collect()
+}
+
+/// One line for each layer, because most sites of a fleet keep the same ones.
+fn kept_layer_lines(report: &SitesReport) -> Vec<String> {
+    let mut layers = BTreeMap::<&String, BTreeSet<String>>::new();
+    for (layer, images) in report.sites.iter().flat_map(|site| &site.kept_layers) {
+        layers.entry(layer).or_default().extend(images.iter().map(Digest::to_string));
+    }
+
+    let mut lines = Vec::new();
+    for (layer, images) in layers {
+        lines.push(format!("purged layer {} stays in {}", printable(layer), Vec::from_iter(images).join(" ")));
+    }
+    lines
 }

@@ -7,7 +7,7 @@ use portolan_meta::deletion::{protection_time_ms, stored_manifest};
 use portolan_meta::events::{EVENTS_PER_TRIM, EventRow, EventType};
 use portolan_meta::family::Family;
 use portolan_meta::id::{PrincipalId, RepoId};
-use portolan_meta::level::{DOWNSTREAMS, FLEETS, SITE_RESIDENCY, SITES, level};
+use portolan_meta::level::{DOWNSTREAMS, FLEETS, KEPT_LAYERS, SITE_RESIDENCY, SITES, level};
 use portolan_meta::limits::DECISION_KEPT_MS;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
@@ -270,6 +270,7 @@ fn record(tx: &mut ApplyTransaction<'_>, report: &SiteStatement) -> Result<(), V
     let now_ms = tx.now_ms;
     let mut last = if level(tx.view())? >= FLEETS { report.clone() } else { report.clone().for_level_4() };
     let regions = std::mem::take(&mut last.regions);
+    let kept_layers = std::mem::take(&mut last.kept_layers);
     let mut row = SiteRow {
         newest: last.follower,
         last,
@@ -291,6 +292,9 @@ fn record(tx: &mut ApplyTransaction<'_>, report: &SiteStatement) -> Result<(), V
     tx.put(Family::Sys, site::report_key(&report.name), &row);
     if level(tx.view())? >= SITE_RESIDENCY {
         tx.set(residency::regions_key(&report.name), Some(&regions).filter(|regions| !regions.is_empty()));
+    }
+    if level(tx.view())? >= KEPT_LAYERS {
+        tx.set(site::kept_layers_key(&report.name), Some(&kept_layers).filter(|layers| !layers.is_empty()));
     }
     Ok(())
 }
@@ -330,6 +334,7 @@ fn continue_row(row: &mut SiteRow, known: &SiteRow) {
 
 pub(super) fn remove_sites(tx: &mut ApplyTransaction<'_>, principal: PrincipalId) -> Result<(), ViewError> {
     tx.delete_below(&residency::regions_keys(principal), SITES_PER_PRINCIPAL)?;
+    tx.delete_below(&site::kept_layers_keys(principal), SITES_PER_PRINCIPAL)?;
     let removed = tx.delete_below(&site::report_keys(principal), SITES_PER_PRINCIPAL)?;
     if removed > 0 {
         tx.put(Family::Sys, site::COUNT.to_vec(), &site::count(tx.view())?.saturating_sub(removed));

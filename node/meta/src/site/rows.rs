@@ -108,7 +108,7 @@ pub struct PurgedBlobRow {
     /// The repositories of these images; at a site, its prefix. Only their sites learn about the blob. Otherwise anybody
     /// could remove an old base layer from the sites of others, by pushing and purging it.
     pub prefixes: BTreeSet<RepoPrefix>,
-    /// The repositories of these images, also at a site. Only there does the purge override a hold.
+    /// The repositories of these images, also at a site. Only there can a purge of the blob override a hold.
     pub repos: BTreeSet<RepoName>,
     /// False as long as each purge has left the blob to other images.
     pub is_removed: bool,
@@ -129,6 +129,9 @@ pub struct SiteName {
     pub principal: PrincipalId,
     pub prefix: RepoPrefix,
 }
+
+/// The purged layers that a site still stores, as `REPO@DIGEST` with the names at the hub, each with images that contain it.
+pub type KeptLayers = BTreeMap<String, Vec<Digest>>;
 
 /// A report of a site. Empty fields are omitted, so that a thousand fit into a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +168,9 @@ pub struct SiteStatement {
     /// Its regions, if it respects `never-outside`. Requires level 6, which stores them under a key of their own.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
+    /// Requires level 6, which stores them under a key of their own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_layers: KeptLayers,
 }
 
 impl SiteStatement {
@@ -312,6 +318,8 @@ pub enum LostOrder {
     Quarantine(RepoPrefix, Digest),
     Purge(RepoName, Digest),
     BlobPurge(Digest),
+    /// The only regions that may store the images directly below a prefix.
+    Residency(RepoPrefix, BTreeSet<String>),
 }
 
 /// The only regions that may store the images below each prefix; `None` for all. The longest prefix decides.

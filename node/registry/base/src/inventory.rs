@@ -1,7 +1,7 @@
 //! The request of a site to its hub, and the response. Both ignore unknown fields, because their versions differ.
 
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{HubState, OriginAge, ResidencyRules, SiteCursor};
+use portolan_meta::site::{HubState, KeptLayers, OriginAge, ResidencyRules, SiteCursor};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::{Digest, Platform, RepoName, Tag};
 use schemars::JsonSchema;
@@ -23,6 +23,8 @@ pub const MAX_PULLED: usize = 1_024;
 pub const MAX_LACKING: usize = 128;
 pub const ERROR_CHARS: usize = 400;
 pub const MAX_PLATFORMS: usize = 16;
+pub const MAX_KEPT_LAYERS: usize = 32;
+pub const MAX_KEEPING_IMAGES: usize = 4;
 
 /// Blobs, each with the repositories from which it was purged.
 pub type InventoryPurgedBlobs = BTreeMap<Digest, BTreeSet<RepoName>>;
@@ -88,6 +90,10 @@ pub struct SiteProgressReport {
     /// Its regions, if it skips the images that `never-outside` forbids there.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
+    /// Up to 32 purged layers as `REPO@DIGEST` that it still stores, each with up to 4 images that contain the layer.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, Vec<String>>")]
+    pub kept_layers: KeptLayers,
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,

@@ -5,13 +5,16 @@ use portolan_meta::access::principal_name;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement, residency};
+use portolan_meta::site::{
+    self, KeptLayers, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement, residency,
+};
 use portolan_meta::site_images::{ImageSelection, attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
 use portolan_oci::{Digest, Platform, Reference, RepoName, Tag};
 use portolan_registry_base::error::{EventError, GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::inventory::MAX_KEPT_LAYERS;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_units::text::printable;
 use portolan_units::time::rfc3339;
@@ -91,10 +94,15 @@ pub struct SiteReport {
     /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub delta_saved_bytes: u64,
+    /// Up to 32 purged layers as `REPO@DIGEST` that it still stores, each with up to 4 images that contain the layer. Only
+    /// readers of its whole prefix see them.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, Vec<String>>")]
+    pub kept_layers: KeptLayers,
 }
 
 impl SiteReport {
-    /// Its error, or why it lacks tags although it is current.
+    /// Its error, or how it differs from the hub although it is current.
     #[must_use]
     pub fn remark(&self) -> Option<String> {
         if self.error.is_some() {
@@ -113,6 +121,11 @@ impl SiteReport {
         }
         if self.without_platform > 0 {
             parts.push(format!("tags without an image for {}: {}", self.platforms.join(","), self.without_platform));
+        }
+        if !self.kept_layers.is_empty() {
+            let count = self.kept_layers.len();
+            let rest = if count < MAX_KEPT_LAYERS { "" } else { " or more" };
+            parts.push(format!("purged layers that its other images still contain: {count}{rest}"));
         }
         (!parts.is_empty()).then(|| parts.join("; "))
     }
@@ -190,6 +203,7 @@ impl SitesReport {
                 name: principal_name(view, last.name.principal)?.unwrap_or_default(),
                 state: state.into(),
                 has_image,
+                kept_layers: site::kept_layers(view, &last.name)?,
                 current_as_of: last.current_ms.map(rfc3339),
                 seen_at: rfc3339(seen_ms),
                 failing_since: failing_ms.map(rfc3339),

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use portolan_meta::codec::encode;
 use portolan_meta::command::Command;
 use portolan_meta::id::PrincipalId;
-use portolan_meta::level::{FLEETS, SITE_RESIDENCY, level};
+use portolan_meta::level::{FLEETS, KEPT_LAYERS, SITE_RESIDENCY, level};
 use portolan_meta::limits::LOG_ENTRY_BYTES;
 use portolan_meta::row::ChildKind;
 use portolan_meta::site::{
@@ -82,6 +82,7 @@ impl ReportCollector {
             without_platform: Some(report.without_platform).filter(|tags| *tags > 0),
             follower: report.follower.map(|id| FollowerRun { id, began_ms, reported_ms: now_ms }),
             regions: if state.read(level)? >= SITE_RESIDENCY { report.regions } else { BTreeSet::new() },
+            kept_layers: if state.read(level)? >= KEPT_LAYERS { report.kept_layers } else { BTreeMap::new() },
         };
         self.keep(if state.read(level)? >= FLEETS { statement } else { statement.for_level_4() })
     }

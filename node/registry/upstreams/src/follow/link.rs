@@ -1,6 +1,6 @@
 //! Keeps one request open at the hub, also during downloads.
 
-use super::plan::backoff_ms;
+use super::plan::{backoff_ms, kept_layers};
 use super::writer::FollowWriter;
 use flate2::read::GzDecoder;
 use portolan_meta::glob::excluded;
@@ -197,6 +197,7 @@ impl HubLink {
         let remote = |image: &PulledImage| Some(format!("{}@{}", upstream.row.remote_name(&image.repo)?, image.digest));
         Ok(SiteProgressReport {
             regions: regions.unwrap_or_default(),
+            kept_layers: upstream.read(|view| kept_layers(view, &upstream.row))?,
             cluster: upstream.node.layers.consensus.cluster_id().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             follower: Some(self.id),

@@ -24,6 +24,7 @@ mod terms;
 pub(super) use decision::decide;
 pub(super) use failures::backoff_ms;
 pub(super) use memory::FollowMemory;
+pub(super) use orders::kept_layers;
 pub(super) use room::lack_of_room;
 pub(super) use survey::ImageSurvey;
 pub(super) use terms::{

@@ -5,14 +5,16 @@
 //!    for the tags that it names.
 //! 2. If the link works and the selection fits on its disk, it becomes current.
 //! 3. A quarantined or purged image never returns without a newer decision.
-//! 4. A held image goes only by a purge that names it, or its content in its repository.
+//! 4. A held image goes only by a purge that names it, or one of its platforms.
 //!
-//! Reading order: `cluster`; `hub`; `site`; `world`. `protections` has the histories with a restore or a `never-outside`.
+//! Reading order: `cluster`; `hub`; `site`; `world`. `protections` has the histories with a restore or a `never-outside`,
+//! and `purges` those in which images share a purged layer.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod cluster;
 mod hub;
 mod protections;
+mod purges;
 mod site;
 mod world;
 

@@ -10,13 +10,15 @@ use portolan_meta::level::{FLEETS, level};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
-use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, LostOrder};
+use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, KeptLayers, LostOrder};
 use portolan_meta::site_images::subject_of;
 use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::contents::contents;
-use portolan_registry_base::inventory::{InventoryPurgedBlobs, InventoryQuarantine};
+use portolan_registry_base::inventory::{
+    InventoryPurgedBlobs, InventoryQuarantine, MAX_KEEPING_IMAGES, MAX_KEPT_LAYERS,
+};
 use portolan_units::text::printable;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +30,14 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
         orders.extend(quarantine_changes(site, listed, &lost)?.into_iter().map(HubOrder::Change));
     }
 
-    let blobs = open.blobs.as_ref().map(|listed| with_local_names(site.row, listed));
-    let BlobRemovals { manifests: with_blobs, deletions: blob_deletions } = BlobRemovals::of(site, blobs.as_ref())?;
+    let listed = open.blobs.as_ref().map(|listed| with_local_names(site.row, listed));
+    let recorded = recorded_blobs(site.view, site.row)?;
+
+    // The order that names a layer may arrive one inventory after the list with that layer.
+    let mut named = listed.as_ref().unwrap_or(&recorded).clone();
+    named.retain(|blob, repos| repos.iter().any(|repo| is_ordered(open, repo, blob)));
+    let blobs = listed.as_ref().unwrap_or(&named);
+    let BlobRemovals { manifests: with_blobs, deletions: blob_deletions } = BlobRemovals::of(site, open, blobs)?;
 
     let unfinished = unfinished_purges(site.view, site.now_ms)?;
     let interrupted: Vec<ManifestPlace> =
@@ -41,10 +49,12 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
     }
 
     orders.extend(blob_deletions);
-    if let Some(blobs) = &blobs
-        && level(site.view)? >= FLEETS
-    {
-        orders.extend(blob_records(site, blobs, &lost)?.into_iter().map(HubOrder::Change));
+    if level(site.view)? >= FLEETS {
+        let mut records = listed.map(|listed| blob_records(&listed, recorded, &lost)).unwrap_or_default();
+
+        // While this site kept such a layer, its inventories omitted it. A new record tells its own sites about the layer.
+        records.extend(named.into_iter().map(|(blob, repos)| FollowChange::BarBlobs { repos, blobs: vec![blob] }));
+        orders.extend(records.into_iter().map(HubOrder::Change));
     }
     Ok(orders)
 }
@@ -101,18 +111,26 @@ fn with_local_names(own: &UpstreamRow, listed: &InventoryPurgedBlobs) -> Invento
 /// What a site removes because of the purged blobs of its hub.
 #[derive(Default)]
 struct BlobRemovals {
-    /// The manifests that list one of these blobs, by repository.
+    /// The manifests that list a layer which a purge has named, by repository.
     manifests: BTreeMap<RepoName, Vec<Digest>>,
     deletions: Vec<HubOrder>,
 }
 
 impl BlobRemovals {
-    /// The hub cannot know which layer of a purged image has the secret, so it also lists an old base layer that only
-    /// this image still used. Therefore a hold protects an image of another repository.
-    fn of(site: &SiteFacts<'_>, blobs: Option<&InventoryPurgedBlobs>) -> Result<Self, ViewError> {
+    /// The hub lists all blobs that have gone with a purged image, also a base layer that older images of the site still
+    /// need. So a blob takes images with it only if a purge has named its digest, and held images only in the repository
+    /// that this purge has named.
+    fn of(site: &SiteFacts<'_>, open: &OpenOrders, blobs: &InventoryPurgedBlobs) -> Result<Self, ViewError> {
         let view = site.view;
         let mut removals = Self::default();
-        for (blob, purged_from) in blobs.into_iter().flatten() {
+        for (blob, purged_from) in blobs {
+            let mut named_in = Vec::new();
+            for name in purged_from {
+                if is_ordered(open, name, blob) || site::purged(view, name, blob)?.is_some() {
+                    named_in.push(name);
+                }
+            }
+
             for name in query::repos_showing(view, blob, usize::MAX)? {
                 let Some(repo) = query::repo(view, &name)? else { continue };
                 if !site.row.covers(view, &name)? {
@@ -121,7 +139,9 @@ impl BlobRemovals {
 
                 let mut is_needed = false;
                 for manifest in query::parents(view, ChildKind::Blob, blob, repo.id, usize::MAX)? {
-                    if !purged_from.contains(&name) && is_in_held_image(view, &name, repo.id, manifest)? {
+                    if named_in.is_empty() {
+                        is_needed |= !is_ordered(open, &name, &manifest);
+                    } else if !named_in.contains(&&name) && is_in_held_image(view, &name, repo.id, manifest)? {
                         is_needed = true;
                     } else {
                         removals.manifests.entry(name.clone()).or_default().push(manifest);
@@ -134,6 +154,35 @@ impl BlobRemovals {
     }
 }
 
+/// Whether an open purge names this digest.
+fn is_ordered(open: &OpenOrders, repo: &RepoName, digest: &Digest) -> bool {
+    open.purges.get(repo).is_some_and(|orders| orders.purged.contains(digest))
+}
+
+/// Returns the purged blobs of its hub that a site has recorded.
+fn recorded_blobs(view: &dyn View, own: &UpstreamRow) -> Result<InventoryPurgedBlobs, ViewError> {
+    let rows = site::purged_blobs(view)?.into_iter().filter(|row| row.prefixes.contains(&own.prefix));
+    Ok(rows.map(|row| (row.digest, row.repos)).collect())
+}
+
+/// Returns the layers that the hub has purged and that images of the site still contain.
+pub(crate) fn kept_layers(view: &dyn View, own: &UpstreamRow) -> Result<KeptLayers, ViewError> {
+    // The site may still store a repository that `--only` no longer selects.
+    let unfiltered = UpstreamRow { only: Vec::new(), ..own.clone() };
+
+    let mut kept = KeptLayers::new();
+    for blob in recorded_blobs(view, own)?.into_keys() {
+        for name in query::repos_showing(view, &blob, usize::MAX)? {
+            let Some((repo, remote)) = query::repo(view, &name)?.zip(unfiltered.remote_name(&name)) else { continue };
+            let images = query::parents(view, ChildKind::Blob, &blob, repo.id, MAX_KEEPING_IMAGES)?;
+            if kept.len() < MAX_KEPT_LAYERS && !images.is_empty() && own.covers(view, &name)? {
+                kept.insert(format!("{remote}@{blob}"), images);
+            }
+        }
+    }
+    Ok(kept)
+}
+
 fn is_in_held_image(view: &dyn View, name: &RepoName, repo: RepoId, manifest: Digest) -> Result<bool, ViewError> {
     for digest in with_indexes(view, name, std::iter::once(manifest))? {
         if is_held(view, &ManifestPlace { repo, digest })? {
@@ -143,16 +192,12 @@ fn is_in_held_image(view: &dyn View, name: &RepoName, repo: RepoId, manifest: Di
     Ok(false)
 }
 
-/// The record of the purged blobs is for the sites of this site, and for partial downloads.
+/// The record of the purged blobs is for the sites of this site, for its report, and for partial downloads.
 fn blob_records(
-    site: &SiteFacts<'_>,
     listed: &InventoryPurgedBlobs,
+    mut known: InventoryPurgedBlobs,
     lost: &BTreeSet<LostOrder>,
-) -> Result<Vec<FollowChange>, ViewError> {
-    let mut rows = site::purged_blobs(site.view)?;
-    rows.retain(|row| row.prefixes.contains(&site.row.prefix));
-    let mut known: InventoryPurgedBlobs = rows.into_iter().map(|row| (row.digest, row.repos)).collect();
-
+) -> Vec<FollowChange> {
     let mut unrecorded = BTreeMap::<&BTreeSet<RepoName>, BTreeSet<Digest>>::new();
     for (blob, repos) in listed {
         if known.remove(blob).is_none_or(|recorded| !repos.is_subset(&recorded)) {
@@ -169,7 +214,7 @@ fn blob_records(
     known.retain(|blob, _| !ended.remove(&LostOrder::BlobPurge(*blob)));
     changes.extend(in_chunks(known.into_keys().collect(), FollowChange::ReadmitBlobs));
     changes.extend(in_chunks(ended.into_iter().cloned().collect(), FollowChange::UnmarkLost));
-    Ok(changes)
+    changes
 }
 
 pub(super) fn in_chunks<T: Clone>(items: BTreeSet<T>, change: impl Fn(Vec<T>) -> FollowChange) -> Vec<FollowChange> {

@@ -347,8 +347,8 @@ impl World {
         if self.site.status.is_current && self.site.has_heard && self.laptops.is_empty() {
             for row in site::purged_blobs(&self.hub.cluster.0.state).unwrap() {
                 for repo in REPOS.into_iter().filter(|repo| site.has_blob(repo, &row.digest)) {
-                    let is_held = self.held.iter().any(|held| held.0 == repo && held.2.contains(&row.digest));
-                    assert!(is_held && !row.repos.contains(&name(repo)), "a blob of {repo} is left");
+                    let is_recorded = site::purged_blob(&site.0.state, &row.digest).unwrap().is_some();
+                    assert!(is_recorded, "a blob of {repo} is left, and no report would name it");
                 }
             }
             for repo in REPOS {
@@ -367,7 +367,8 @@ impl World {
             self.held.extract_if(.., |(repo, image, _)| self.site.cluster.manifest(repo, image).is_none())
         {
             let is_purged = |part| self.hub.purged.contains(&part) && self.hub.named.contains(&(repo.to_owned(), part));
-            assert!(parts.into_iter().any(is_purged), "the held {repo}@{image} has gone");
+            let mut manifests = parts.into_iter().filter(|part| self.hub.built.contains_key(part));
+            assert!(manifests.any(is_purged), "the held {repo}@{image} has gone");
         }
     }
 }
