@@ -6,7 +6,7 @@ use super::survey::ImageObstacle;
 use super::terms::{
     Deletion, FailureKind, FetchPlan, FollowDecision, FollowEvent, FollowStep, HubOrder, SiteFacts, SiteTag, WorkItem,
 };
-use super::{deletions, orders, room};
+use super::{deletions, lost, orders, room};
 use portolan_meta::level::{FLEETS, level};
 use portolan_meta::site::{self, FollowChange, FollowProgress, OriginAges, SiteCursor};
 use portolan_meta::view::ViewError;
@@ -36,9 +36,11 @@ pub(crate) fn decide(
     }
 
     // Each of these changes what everything after it would be compared with.
-    let lost = orders::in_chunks(std::mem::take(&mut memory.lost), FollowChange::MarkLost);
-    let residency = memory.residency.take().map(FollowChange::SetResidency);
-    let outcome = if !lost.is_empty() || residency.is_some() {
+    let update = std::mem::take(&mut memory.residency);
+    let mut marks = orders::in_chunks(std::mem::take(&mut memory.lost), FollowChange::MarkLost);
+    marks.extend(orders::in_chunks(update.repeated, FollowChange::UnmarkLost));
+    let residency = update.rules.map(FollowChange::SetResidency);
+    let outcome = if !marks.is_empty() || residency.is_some() {
         Assessment { is_busy: true, ..Assessment::default() }
     } else if let Some(orders) = memory.due_orders(site)? {
         Assessment::of_orders(orders, &mut progress)
@@ -56,7 +58,7 @@ pub(crate) fn decide(
     }
 
     // Once the progress is recorded, no later inventory shows that orders were lost. New rules may end this follower.
-    let records = lost.into_iter().chain((progress != recorded).then_some(FollowChange::Record(progress)));
+    let records = marks.into_iter().chain((progress != recorded).then_some(FollowChange::Record(progress)));
     let steps = records.chain(residency).map(FollowStep::Record).chain(outcome.steps).collect();
     let fetches = outcome.fetches;
     Ok(FollowDecision { steps, fetches, status: memory.status.clone(), report, rejection: memory.rejection.clone() })
@@ -75,6 +77,8 @@ struct Assessment {
     withheld: Vec<SiteTag>,
     /// The refusal of an image by the site.
     refusal: Option<String>,
+    /// Whether it skips repositories that the hub expects it to have. `lacking` omits their tags.
+    skips_repositories: bool,
     pending_bytes: u64,
 }
 
@@ -121,6 +125,10 @@ impl FollowMemory {
             Some(ImageObstacle::Refused(reason)) => Some(format!("{}: {reason}", tag.name())),
             _ => None,
         });
+        let restriction = lost::kept_restriction(site)?;
+        let skips_repositories = restriction.is_some();
+        let refusal = refusal.or(restriction);
+
         let is_held =
             |deletion: &Deletion| self.failures.kind(&WorkItem::Deletion(deletion.clone())) == Some(FailureKind::Held);
         let is_busy = !planned.possible.is_empty()
@@ -138,6 +146,7 @@ impl FollowMemory {
             lacking: lacking.iter().map(|tag| tag.name().clone()).collect(),
             withheld: planned.blocked.iter().filter(|_| refusal.is_none()).map(|tag| tag.name().clone()).collect(),
             refusal,
+            skips_repositories,
             pending_bytes: images.into_values().fold(0, u64::saturating_add),
         })
     }
@@ -268,7 +277,8 @@ impl FollowMemory {
         }
 
         if outcome.fetches.is_some() {
-            self.reported = self.carried_out(site, &outcome.lacking).unwrap_or((progress.done, Vec::new()));
+            let carried_out = self.carried_out(site, &outcome.lacking).filter(|_| !outcome.skips_repositories);
+            self.reported = carried_out.unwrap_or((progress.done, Vec::new()));
         }
 
         let (done, lacking) = self.reported.clone();

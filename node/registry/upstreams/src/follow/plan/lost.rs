@@ -1,4 +1,4 @@
-//! The quarantines and purges that a hub has lost.
+//! The quarantines, purges and `never-outside` settings that a hub has lost.
 //!
 //! A hub lifts an order by omitting it from its inventory. After a restore or a recovery, it also omits orders that
 //! nobody has lifted. So the site marks all orders that the first inventory of such a hub omits, and keeps them.
@@ -6,10 +6,10 @@
 use super::terms::SiteFacts;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::{self, QuarantineRow};
-use portolan_meta::level::{LOST_ORDERS, level};
+use portolan_meta::level::{LOST_ORDERS, SITE_RESIDENCY, level};
 use portolan_meta::limits::QUARANTINED_DIGESTS;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, LostOrder, OriginAges};
+use portolan_meta::site::{self, LostOrder, OriginAges, ResidencyRules, residency};
 use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow, upstreams};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::inventory::Inventory;
@@ -24,7 +24,99 @@ pub(super) fn lost_by(
     if !inventory.complete || continues(known, inventory) || level(site.view)? < LOST_ORDERS {
         return Ok(BTreeSet::new());
     }
-    Ok(&carried_out(site)? - &listed(site.row, inventory))
+
+    let mut lost = &carried_out(site)? - &listed(site.row, inventory);
+    let known_rules = residency::of_site(site.view, &site.row.prefix)?.rules;
+    let listed_rules = inventory.never_outside.as_ref().map(|rules| local_rules(site.row, rules)).unwrap_or_default();
+    for prefix in known_rules.0.keys().chain(listed_rules.0.keys()) {
+        if let Some(permitted) = known_rules.regions(prefix)
+            && !restricts(&listed_rules, prefix, permitted)
+        {
+            lost.insert(LostOrder::Residency(prefix.clone(), permitted.clone()));
+        }
+    }
+    Ok(lost)
+}
+
+/// Returns the rules of the hub with the names of the site.
+fn local_rules(own: &UpstreamRow, listed: &ResidencyRules) -> ResidencyRules {
+    let local = |prefix: &RepoPrefix| RepoPrefix::parse(&own.local_name(prefix.as_str())?).ok();
+    ResidencyRules(listed.0.iter().filter_map(|(prefix, regions)| Some((local(prefix)?, regions.clone()))).collect())
+}
+
+/// Whether the rules permit no other regions below a prefix.
+fn restricts(rules: &ResidencyRules, prefix: &RepoPrefix, permitted: &BTreeSet<String>) -> bool {
+    rules.regions(prefix).is_some_and(|regions| regions.is_subset(permitted))
+}
+
+/// What a site has to record of the `never-outside` settings in an inventory.
+#[derive(Debug, Default)]
+pub(super) struct ResidencyUpdate {
+    /// The rules of the hub together with those that it has lost, if the site has recorded other rules.
+    pub(super) rules: Option<ResidencyRules>,
+    /// The lost rules that the hub has set again.
+    pub(super) repeated: BTreeSet<LostOrder>,
+}
+
+impl ResidencyUpdate {
+    /// `unmarked` has the lost orders that the site has yet to record.
+    pub(super) fn of(
+        site: &SiteFacts<'_>,
+        listed: &ResidencyRules,
+        unmarked: &BTreeSet<LostOrder>,
+    ) -> Result<Self, ViewError> {
+        if level(site.view)? < SITE_RESIDENCY {
+            return Ok(Self::default());
+        }
+
+        let listed = local_rules(site.row, listed);
+        let marked = site::lost_orders(site.view, &site.row.prefix)?;
+        let mut repeated = BTreeSet::new();
+        let mut kept = Vec::new();
+        for order in marked.union(unmarked) {
+            let LostOrder::Residency(prefix, permitted) = order else { continue };
+            if restricts(&listed, prefix, permitted) {
+                repeated.insert(order.clone());
+            } else {
+                kept.push((prefix, permitted));
+            }
+        }
+
+        // The known prefixes include the exceptions from a lost rule, which must not inherit that rule.
+        let known = residency::of_site(site.view, &site.row.prefix)?.rules;
+        let mut prefixes: BTreeSet<&RepoPrefix> = known.0.keys().chain(listed.0.keys()).collect();
+        prefixes.extend(kept.iter().map(|(prefix, _)| *prefix));
+
+        // A prefix sorts before the longer ones that it contains, so each rule is compared with what it would inherit.
+        let mut rules = ResidencyRules::default();
+        for prefix in prefixes {
+            let limits = kept.iter().filter(|(lost, _)| *lost == prefix).map(|(_, permitted)| *permitted);
+            let permitted = limits.chain(listed.regions(prefix)).cloned().reduce(|one, other| &one & &other);
+            if rules.regions(prefix) != permitted.as_ref() {
+                rules.0.insert(prefix.clone(), permitted);
+            }
+        }
+        Ok(Self { rules: (rules != known).then_some(rules), repeated })
+    }
+}
+
+/// Returns an error if the site skips images because of a `never-outside` that its hub has lost.
+pub(super) fn kept_restriction(site: &SiteFacts<'_>) -> Result<Option<String>, ViewError> {
+    for order in site::lost_orders(site.view, &site.row.prefix)? {
+        let LostOrder::Residency(prefix, permitted) = order else { continue };
+        if residency::of_site(site.view, &site.row.prefix)?.is_respected
+            && !residency::storing_regions(site.view)?.is_subset(&permitted)
+        {
+            let regions = Vec::from_iter(permitted).join(",");
+            return Ok(Some(format!(
+                "the hub has lost `--never-outside {regions}` for {}, which this site keeps; set it again at the \
+                 hub, or run `portolan upstream set {} --accept-older` at this site",
+                prefix.as_argument(),
+                site.row.prefix.as_argument()
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the source has all decisions that the site has heard of. A new site has heard of none, and neither has a site

@@ -1,6 +1,7 @@
 //! The open work of a follower, and how events change it.
 
 use super::failures::Failures;
+use super::lost::ResidencyUpdate;
 use super::terms::{
     FailureKind, FetchResult, FollowEvent, Release, SiteFacts, SiteTag, StepFailure, WantedTag, WorkItem,
 };
@@ -8,12 +9,9 @@ use super::{lost, sources};
 use crate::questions::FollowStatus;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::glob::{excluded, matches_glob};
-use portolan_meta::level::{FLEETS, SITE_RESIDENCY, level};
+use portolan_meta::level::FLEETS;
 use portolan_meta::limits::TAG_HISTORY;
-use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{
-    self, FollowProgress, HubIdentity, LostOrder, OriginAge, ResidencyRules, SiteCursor, residency,
-};
+use portolan_meta::site::{self, FollowProgress, HubIdentity, LostOrder, OriginAge, SiteCursor, residency};
 use portolan_meta::site_images::{subject_of, tags_in};
 use portolan_meta::view::ViewError;
 use portolan_meta::{query, upstream};
@@ -94,7 +92,7 @@ pub(crate) struct FollowMemory {
     pub(super) rejection: Option<String>,
     /// Orders that the hub has lost, and its changed `never-outside` settings. The next decision records both.
     pub(super) lost: BTreeSet<LostOrder>,
-    pub(super) residency: Option<ResidencyRules>,
+    pub(super) residency: ResidencyUpdate,
     pub(super) work: OpenWork,
     pub(super) failures: Failures,
     /// Images that a fetch has found complete and durable.
@@ -181,7 +179,7 @@ impl FollowMemory {
     ) -> Result<(), ViewError> {
         self.lost.extend(lost::lost_by(site, &progress.origins, &inventory)?);
         if let Some(rules) = &inventory.never_outside {
-            self.residency = changed_residency(site, rules)?;
+            self.residency = ResidencyUpdate::of(site, rules, &self.lost)?;
         }
 
         let origins = sources::note_states(&mut progress.origins, &inventory, site.now_ms);
@@ -368,16 +366,6 @@ impl FollowMemory {
         }
         self.work.tags.insert(wanted.name.clone(), OpenTag { wanted: Arc::new(wanted), ..known });
     }
-}
-
-/// Returns the rules of the hub with the names of the site, if the site has yet to record them.
-fn changed_residency(site: &SiteFacts<'_>, listed: &ResidencyRules) -> Result<Option<ResidencyRules>, ViewError> {
-    let local = |prefix: &RepoPrefix| RepoPrefix::parse(&site.row.local_name(prefix.as_str())?).ok();
-    let rules = listed.0.iter().filter_map(|(prefix, regions)| Some((local(prefix)?, regions.clone())));
-    let rules = ResidencyRules(rules.collect());
-
-    let is_new = rules != residency::of_site(site.view, &site.row.prefix)?.rules;
-    Ok((is_new && level(site.view)? >= SITE_RESIDENCY).then_some(rules))
 }
 
 /// Removes the tags of one repository.

@@ -165,3 +165,44 @@ fn a_site_that_ignores_never_outside_passes_it_on_to_its_own_sites() {
     plant.catch_up(&laptop.cluster);
     assert_eq!(served(&plant), [true, false, true]);
 }
+
+/// The hub has lost the restriction of all repositories but the first one.
+fn fleet_after_lost_restriction() -> (ModelHub, ModelSite) {
+    let (mut hub, _) = hub_with_images();
+    set_regions(&mut hub, "", never_outside("us"));
+    set_regions(&mut hub, APP, Regions::All);
+    let mut site = ModelSite::new("site", &Selection::default());
+    site.catch_up(&hub.cluster);
+
+    let hub = restored_hub();
+    follow(&mut site, &hub.cluster);
+    (hub, site)
+}
+
+#[test]
+fn a_site_keeps_a_lost_never_outside_with_its_exceptions_until_the_hub_has_repeated_it() {
+    let (mut hub, mut site) = fleet_after_lost_restriction();
+    site.restart();
+    follow(&mut site, &hub.cluster);
+    assert_eq!(served(&site), [true, false, false]);
+    assert!(site.report.error.as_ref().unwrap().contains("has lost `--never-outside us`"), "{:?}", site.report);
+    assert_eq!(site.report.done, None, "the hub must not count the site as having the skipped images");
+
+    set_regions(&mut hub, "", never_outside("us"));
+    site.catch_up(&hub.cluster);
+    assert_eq!(lost_orders(&site), 0);
+
+    set_regions(&mut hub, "", Regions::All);
+    site.catch_up(&hub.cluster);
+    assert_eq!(served(&site), [true; 3]);
+}
+
+#[test]
+fn the_operator_of_a_site_ends_a_lost_never_outside() {
+    let (hub, mut site) = fleet_after_lost_restriction();
+    assert_eq!(served(&site), [true, false, false]);
+
+    site.accept_older();
+    site.catch_up(&hub.cluster);
+    assert_eq!(served(&site), [true; 3]);
+}
