@@ -41,7 +41,7 @@ const MAX_LISTED_IMAGES: usize = 20;
 ///
 /// # Errors
 /// The backup is damaged, the data folder is in use, or the target or the disk failed. If images lack
-/// blobs, or a later decision is not in effect, the command fails after it has created the cluster.
+/// blobs, or a later decision is not in effect or cannot be read, the command fails after it has created the cluster.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let mut keys = CommandKeys::read(args.node.master_key.source()).await?;
     keys.of_bucket = Box::pin(RestoreBucket::stored_keys(args, &keys.masters)).await?;
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["cancelled_imports"] = restored.data.imports.iter().map(RepoPrefix::as_str).collect();
         summary["access_mode"] = restored.data.mode.name().into();
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
-        summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
+        summary["not_examined"] = restored.data.later.not_examined().into();
         print_line(&summary.to_string())?;
         wait_for_service(has_service, true)?;
         return require_complete(&restored.data, args);
@@ -91,12 +91,19 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     require_complete(&restored.data, args)
 }
 
-/// Fails if the cluster lacks data, or a later protective decision that the operator has not asked to undo.
+/// Fails if the cluster lacks data, or may lack a later protective decision that the operator has not asked to undo.
 fn require_complete(data: &RestoredData, args: &RestoreArgs) -> Result<(), CommandError> {
     require_blobs(data)?;
 
+    if args.undo_decisions {
+        return Ok(());
+    }
+    if let Some(gap) = &data.later.gap {
+        return Err(BackupError::UnknownDecisions(gap.clone()).into());
+    }
+
     let undone = data.later.decisions.iter().filter(|decision| !decision.repeated).count();
-    if undone == 0 || args.undo_decisions {
+    if undone == 0 {
         return Ok(());
     }
     Err(BackupError::UndoneDecisions(counted(undone as u64, "later protective decision")).into())
@@ -207,7 +214,7 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
             text.push_str(&format!("\n\n{}", render_decisions(heading, decisions)));
         }
     }
-    for part in &data.later.not_examined {
+    for part in data.later.not_examined() {
         text.push_str(&format!("\n\nnot examined: {part}"));
     }
     let since = rfc3339(data.later.until_ms.unwrap_or(data.at_ms));

@@ -157,6 +157,12 @@ pub(crate) enum BackupError {
     /// A restore has created the cluster, but could not repeat this number of decisions.
     #[error("the cluster is restored, but without {0}; run the commands that the output lists before clients use it")]
     UndoneDecisions(String),
+    /// A restore has created the cluster, but this damage in the target hides later decisions.
+    #[error(
+        "the cluster is restored, but may lack later revocations, purges and other protective decisions, because {0}; \
+         look them up in an exported audit log, and repeat them before clients use the cluster"
+    )]
+    UnknownDecisions(String),
     /// Files of the backup are damaged.
     #[error("damaged files in the backup: {0}")]
     DamageFound(usize),

@@ -74,10 +74,19 @@ pub(super) struct LaterDecisions {
     rows: Vec<DecisionRow>,
     /// Time of the latest state that was examined for them; `None` without a later state.
     pub(super) until_ms: Option<u64>,
-    pub(super) not_examined: Vec<String>,
+    /// The damage in the target that may hide further decisions.
+    pub(super) gap: Option<String>,
+    /// Whether the restored state is from before the record of decisions.
+    is_unrecorded: bool,
 }
 
 impl LaterDecisions {
+    pub(super) fn not_examined(&self) -> Vec<String> {
+        let hidden = self.gap.as_ref().map(|gap| format!("later decisions, because {gap}"));
+        let purges = self.is_unrecorded.then(|| "purges with version 0.2, which has no record of them".to_owned());
+        hidden.into_iter().chain(purges).collect()
+    }
+
     /// A restore gives the cluster the master key of its options, which may repeat a later replacement of that key.
     fn confirm_encryption(&mut self, state: &StateDatabase) -> Result<(), BackupError> {
         for (report, row) in self.decisions.iter_mut().zip(&self.rows) {
@@ -107,7 +116,7 @@ pub(super) async fn restore_data(
 ) -> Result<RestoredData, BackupError> {
     let (began, target) = (Instant::now(), &source.target);
     let (state, mut end, stored_level) = restore_state(target, plan, folder).await?;
-    let mut later = LaterDecisions::default();
+    let mut later = LaterDecisions { gap: plan.gap(), ..LaterDecisions::default() };
     if sample.is_none() {
         if args.at.is_some() || args.backup.is_some() {
             (later, end) = carry_decisions(target, (&state, end, stored_level), folder, args).await?;
@@ -189,12 +198,15 @@ async fn carry_decisions(
     args: &RestoreArgs,
 ) -> Result<(LaterDecisions, ReplayEnd), BackupError> {
     let scratch = tempfile::tempdir_in(folder).map_err(BackupError::Replay)?;
-    let latest = async { restore_state(target, &choose(target, None, Some(u64::MAX)).await?, scratch.path()).await };
-    let (latest, latest_end, _) = match latest.await {
+    let latest = async {
+        let plan = choose(target, None, Some(u64::MAX)).await?;
+        let (state, end, _) = restore_state(target, &plan, scratch.path()).await?;
+        Ok::<_, BackupError>((state, end, plan.gap()))
+    };
+    let (latest, latest_end, gap) = match latest.await {
         // The operator may restore an earlier state for this very reason.
         Err(BackupError::Target(error) | BackupError::DamagedBackup { source: error, .. }) if error.is_damage() => {
-            let not_examined = vec![format!("later decisions, because {error}")];
-            return Ok((LaterDecisions { not_examined, ..LaterDecisions::default() }, end));
+            return Ok((LaterDecisions { gap: Some(error.to_string()), ..LaterDecisions::default() }, end));
         }
         latest => latest?,
     };
@@ -206,13 +218,13 @@ async fn carry_decisions(
         let lost = state.read(|earlier| latest.read(|later| find_lost(earlier, later, latest_end, is_unrecorded)))?;
         let mut offline = OfflineState { state: &state, end };
         let decisions = offline.settle(&lost, choice)?;
-        let not_examined = is_unrecorded.then(|| "purges with version 0.2, which has no record of them".to_owned());
         Ok((
             LaterDecisions {
                 decisions,
                 rows: lost.into_iter().map(|lost| lost.row).collect(),
                 until_ms: Some(latest_end.at_ms),
-                not_examined: not_examined.into_iter().collect(),
+                gap,
+                is_unrecorded,
             },
             offline.end,
         ))

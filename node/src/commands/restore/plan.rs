@@ -14,6 +14,25 @@ pub(super) struct RestorePlan {
     pub(super) log: StoredLog,
     /// The requested moment; `None` for the latest one.
     pub(super) until_ms: Option<u64>,
+    /// Why the descriptions of other backups cannot be read.
+    ignored: Vec<String>,
+}
+
+impl RestorePlan {
+    /// For the plan of the latest moment: why the target may have had later changes than those of the plan.
+    pub(super) fn gap(&self) -> Option<String> {
+        describe_gap(&self.log, &self.ignored)
+    }
+}
+
+fn describe_gap(log: &StoredLog, ignored: &[String]) -> Option<String> {
+    if log.has_gap {
+        Some("the target lacks some of the changes after its latest backup".to_owned())
+    } else if log.is_cut {
+        Some("the latest changes, or the file log-end.json, were removed from the target".to_owned())
+    } else {
+        ignored.first().cloned()
+    }
 }
 
 /// Finds the backup with an id, or else the latest one that is not later than the moment, and the log up to the moment.
@@ -29,6 +48,7 @@ pub(super) async fn choose(
     let oldest = stored.complete.last().map(|backup| rfc3339(backup.at_ms));
     let mut early = stored.complete.into_iter().filter(|backup| until_ms.is_none_or(|until| backup.at_ms <= until));
     let backup = early.find(|backup| id.is_none_or(|id| backup.id == id));
+    let ignored = stored.damaged.iter().map(ToString::to_string).collect();
     for damage in stored.damaged {
         // The damaged one may be the latest, so only the operator may pass over it.
         if id.is_none() && until_ms.is_none() {
@@ -49,7 +69,7 @@ pub(super) async fn choose(
         Ok(log) => log,
         Err(error) => return Err(explain(target, &backup, until_ms, error.into()).await),
     };
-    Ok(RestorePlan { backup, log, until_ms })
+    Ok(RestorePlan { backup, log, until_ms, ignored })
 }
 
 /// Adds to the error of a damaged file what can be restored instead.
@@ -106,4 +126,22 @@ async fn check(target: &BackupTarget, file: &BackupFile) -> Result<(), BackupTar
     let mut reader = FileReader::new(target, file);
     while reader.next().await?.is_some() {}
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{StoredLog, describe_gap};
+
+    #[test]
+    fn missing_changes_and_unreadable_backups_are_gaps() {
+        assert_eq!(describe_gap(&StoredLog::default(), &[]), None);
+        assert_eq!(describe_gap(&StoredLog::default(), &["damaged".to_owned()]).as_deref(), Some("damaged"));
+
+        for (log, words) in [
+            (StoredLog { has_gap: true, ..StoredLog::default() }, "lacks some of the changes"),
+            (StoredLog { is_cut: true, ..StoredLog::default() }, "log-end.json"),
+        ] {
+            assert!(describe_gap(&log, &[]).is_some_and(|gap| gap.contains(words)), "{words}");
+        }
+    }
 }
