@@ -178,6 +178,12 @@ async fn a_killed_recovery_continues_with_the_next_start() -> Result<()> {
     Ok(())
 }
 
+/// Whether the status asks for a comparison with the old metadata of a node.
+fn asks_for_comparison(status: &Value, node: &str) -> bool {
+    let mut warnings = status["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    warnings.any(|text| text.starts_with(node) && text.contains("recover --compare"))
+}
+
 /// The tags in the output of `portolan cluster recover --compare`.
 fn tags(comparison: &Value) -> BTreeSet<&str> {
     comparison["images"].as_array().into_iter().flatten().filter_map(|image| image["tag"].as_str()).collect()
@@ -213,11 +219,14 @@ async fn returned_nodes_follow_and_their_own_images_can_be_pushed_again() -> Res
     let folder = folder.to_str().ok_or("a path that is not UTF-8")?;
     let compare = ["cluster", "recover", "--compare", folder];
     assert_eq!(tags(&cluster.portolan(AP, &compare).await?), BTreeSet::from(["late", "later"]));
+    let name = cluster.nodes()[US].name.clone();
+    report_until(&cluster, AP, "cluster", |report| asks_for_comparison(report, &name)).await?;
     cluster.command(AP, &[&compare[..], &["--yes"]].concat()).await?;
     for (tag, image) in [("late", &images[1]), ("later", &images[2])] {
         cluster.registry(AP).pull_and_compare(REPO, tag, image).await?;
     }
     assert_eq!(tags(&cluster.portolan(AP, &compare).await?), BTreeSet::new());
+    report_until(&cluster, AP, "cluster", |report| !asks_for_comparison(report, &name)).await?;
     cluster.stop().await?;
     Ok(())
 }

@@ -67,7 +67,8 @@ pub use recovery::epoch::{
     ContestStep, EpochContest, KnownMember, OtherVoters, RecoveryTask, ReportedEpoch, reported_epochs,
 };
 pub use recovery::founding::{
-    ReplayEnd, folder_before, found_restored, give_up_folder, read_stopped_node, recover_folder, replay,
+    GIVEN_UP_FILE, ReplayEnd, folder_before, found_restored, give_up_folder, read_stopped_node, recover_folder, replay,
+    stopped_log_end,
 };
 pub use recovery::log_position::log_position;
 pub use recovery::survey::LogEnd;

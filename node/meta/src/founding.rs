@@ -10,16 +10,17 @@ use crate::family::Family;
 use crate::id::{FileId, NodeId, StoreId};
 use crate::key;
 use crate::keyring::{KEYRING, KeyringRow, keyring};
-use crate::level::{DOWNTIME, EVENTS, RECOVERY, level};
+use crate::level::{COMPARED_FOLDERS, DOWNTIME, EVENTS, RECOVERY, level};
 use crate::limits;
 use crate::membership::{members, tokens};
 use crate::overlay::Overlay;
 use crate::query;
-use crate::recovery::{is_settled, recovery};
-use crate::row::{ClusterRow, LocationRow, NodeRole, RecoveryRow};
+use crate::recovery::{EpochLogEnd, RECOVERED_LOG, UNCOMPARED, is_settled, recovery, uncompared};
+use crate::row::{ClusterRow, GivenUpFolder, LocationRow, NodeRole, RecoveryRow};
 use crate::view::{RowWrite, View, ViewError, Writes};
 use crate::webhook::{self, DeliveryRow, WebhookRow};
 use portolan_oci::Digest;
+use std::collections::BTreeSet;
 
 /// Distance from the last log index before a founding to the first one after it. Ids of repositories and principals,
 /// and generations of blobs, are log indices. So none of those that the lost part of a cluster has created later is
@@ -31,7 +32,7 @@ pub const NODE_FAMILIES: [Family; 6] =
     [Family::Nodes, Family::Stores, Family::Loc, Family::LocByStore, Family::Reclaim, Family::Dedupe];
 
 /// Prefixes of the rows about nodes in `sys`.
-const NODE_ROWS: [&[u8]; 23] = [
+const NODE_ROWS: [&[u8]; 25] = [
     key::BACKUPS,
     key::STARTS,
     key::MEMBERS,
@@ -46,6 +47,8 @@ const NODE_ROWS: [&[u8]; 23] = [
     key::UNWRITABLE,
     key::TRUST,
     key::RECOVERY,
+    RECOVERED_LOG,
+    UNCOMPARED,
     key::DRILL,
     key::SCRUB,
     key::access::TOKEN_KEYS,
@@ -86,6 +89,9 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
         until_ms: earlier.map_or(0, |earlier| earlier.until_ms),
     };
     changes.put(Family::Sys, key::RECOVERY.to_vec(), encode(&row));
+    if level(view)? >= COMPARED_FOLDERS {
+        changes.put(Family::Sys, UNCOMPARED.to_vec(), encode(&folders_to_compare(view, &row.awaited, epoch)?));
+    }
     changes.delete(Family::Sys, key::MAINTENANCE.to_vec());
     changes.delete(Family::Sys, key::DRILL.to_vec());
     request_rotation(&mut changes, keyring(view)?);
@@ -98,6 +104,31 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
     let first_unused = next.0.max(last.0 + 1).max(limits::NODES as u64 + 1);
     changes.put(Family::Sys, key::NEXT_NODE.to_vec(), encode(&NodeId(first_unused + NODE_ID_GAP)));
     Ok(changes.into_writes())
+}
+
+/// Returns the folders that the awaited members will give up, and those that remain from an earlier recovery.
+fn folders_to_compare(
+    view: &dyn View,
+    awaited: &BTreeSet<NodeId>,
+    epoch: u64,
+) -> Result<BTreeSet<GivenUpFolder>, ViewError> {
+    // A member that has missed the earlier recovery has no folder for it.
+    let absent = recovery(view)?.map(|row| row.awaited).unwrap_or_default();
+    let mut folders = uncompared(view)?;
+    folders.retain(|folder| !absent.contains(&folder.node));
+
+    folders.extend(awaited.iter().map(|node| GivenUpFolder { node: *node, epoch }));
+    Ok(folders)
+}
+
+/// Returns the record of the end of the log that a recovery keeps. It tells a returning member whether it has lost
+/// entries.
+///
+/// # Errors
+/// See [`recovered`].
+pub fn recovered_log(view: &dyn View, end: Option<EpochLogEnd>) -> Result<Option<RowWrite>, ViewError> {
+    let is_known = level(view)? >= COMPARED_FOLDERS;
+    Ok(end.filter(|_| is_known).map(|end| RowWrite::Put(Family::Sys, RECOVERED_LOG.to_vec(), encode(&end))))
 }
 
 /// Returns the changes that make a state from a backup the start of a new cluster without nodes. Also remove all rows

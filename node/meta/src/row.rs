@@ -26,7 +26,7 @@ pub use deletion::{
     GcPauseRow, GcRow, HoldRow, LifecycleRow, ManifestUseRow, PurgeRow, RetentionAge, RetentionKeep, RetentionRule,
     TrashRow,
 };
-pub use recovery::{BackupRow, DrillRow, RecoveryRow, ScrubRow};
+pub use recovery::{BackupRow, DrillRow, GivenUpFolder, RecoveryRow, ScrubRow};
 pub use trust::{AuthorityRow, RotationRequest, TrustPhase, TrustRow};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

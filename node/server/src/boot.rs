@@ -2,6 +2,7 @@
 //! the peer traffic.
 
 use crate::enrollment::safeguards::next_commands;
+use crate::recovery::needless_comparison;
 use portolan_consensus::{AppliedChange, Consensus, ProposeError};
 use portolan_meta::access::follows_configuration;
 use portolan_meta::command::{AuthorityCommand, Command, JoinCommand};
@@ -47,8 +48,9 @@ pub(crate) struct StartProposal {
     boot: Command,
     safeguards: Option<FoundingSafeguards>,
     peers: Arc<Peers>,
-    /// The data folder, if it has a `setup.json` for this start.
-    setup_folder: Option<PathBuf>,
+    data_dir: PathBuf,
+    /// Whether the data folder has a `setup.json` for this start.
+    has_setup: bool,
 }
 
 impl StartProposal {
@@ -69,12 +71,13 @@ impl StartProposal {
         let authority = authority.map(|authority| Command::Authority(Box::new(AuthorityCommand::Record(authority))));
         let now_ms = consensus.time().at_ms;
         let tokens = setup.iter().flat_map(NodeSetup::tokens).map(|token| create_token(token, now_ms)).collect();
-        let setup_folder = setup.as_ref().map(|_| data_dir.to_owned());
+        let has_setup = setup.is_some();
+        let data_dir = data_dir.to_owned();
         let safeguards = match setup.map(|setup| setup.task) {
             Some(SetupTask::Found { safeguards, .. }) => safeguards,
             Some(SetupTask::Join { .. }) | None => None,
         };
-        Self { init, enforce, authority, tokens, boot, safeguards, peers: Arc::clone(peers), setup_folder }
+        Self { init, enforce, authority, tokens, boot, safeguards, peers: Arc::clone(peers), data_dir, has_setup }
     }
 
     /// Closes a cluster of `portolan cluster create`. It has no other member yet, so this waits for nobody.
@@ -136,9 +139,19 @@ pub(crate) async fn propose_start(
         }
     }
     tracing::info!("the cluster has registered this start");
-    if let Some(Err(error)) = proposal.setup_folder.as_deref().map(NodeSetup::remove) {
+    if proposal.has_setup
+        && let Err(error) = NodeSetup::remove(&proposal.data_dir)
+    {
         // The next start repeats the commands, which then have no effect.
         tracing::warn!(%error, "cannot remove setup.json");
+    }
+
+    let comparison = needless_comparison(consensus, &proposal.data_dir).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot check whether the recovery has kept all changes that this node had");
+        None
+    });
+    if let Some(command) = comparison {
+        stop.run_until_cancelled(propose_until_committed(consensus, &command)).await;
     }
     Ok(())
 }

@@ -9,11 +9,15 @@ use futures::future::join_all;
 use portolan_api::StartProgress;
 use portolan_config::config::NodeConfig;
 use portolan_consensus::{
-    ContestStep, EpochContest, RecoveryTask, give_up_folder, read_stopped_node, recover_folder, reported_epochs,
+    Consensus, ContestStep, EpochContest, GIVEN_UP_FILE, RecoveryTask, folder_before, give_up_folder,
+    read_stopped_node, recover_folder, reported_epochs, stopped_log_end,
 };
 use portolan_keyring::LostSettings;
+use portolan_meta::command::{Command, RecoveryCommand};
 use portolan_meta::id::NodeId;
 use portolan_meta::keyring::{KeyringRow, keyring};
+use portolan_meta::recovery::{GivenUpLog, uncompared};
+use portolan_meta::row::GivenUpFolder;
 use portolan_peer::{HelloCall, Member, PeerIdentity, Peers};
 use portolan_process::error::CommandError;
 use portolan_process::setup::{KnownMember, NodeSetup, SetupTask};
@@ -136,6 +140,7 @@ async fn change_folder(
         RecoveryTask::Found { epoch, .. } => recover_folder(&data_dir, &storage, node, epoch),
         RecoveryTask::Follow { epoch, others } => {
             keep_encryption(&data_dir, &storage)?;
+            describe_given_up(&data_dir, &storage, GivenUpFolder { node, epoch })?;
             give_up_folder(&data_dir, &storage, epoch)?;
             // From now on this is a member that has never started.
             NodeSetup { config: config_path, task: SetupTask::Join { epoch, members: others } }.save(&data_dir)
@@ -143,6 +148,34 @@ async fn change_folder(
     });
     let changed = changed.await.map_err(CommandError::start("recovering the cluster"))?;
     changed.map_err(CommandError::start("recovering the cluster"))
+}
+
+/// Saves the end of the log that this node is about to give up. A repetition keeps the file, because the log may have
+/// moved since.
+fn describe_given_up(data_dir: &Path, storage: &StoreConfig, folder: GivenUpFolder) -> io::Result<()> {
+    let before = folder_before(data_dir, folder.epoch);
+    let path = before.join(GIVEN_UP_FILE);
+    if path.try_exists()? {
+        return Ok(());
+    }
+
+    // A damaged log must not keep the node from following. The status then asks for a comparison.
+    let end = stopped_log_end(data_dir, storage).ok().flatten();
+    std::fs::create_dir_all(&before)?;
+    portolan_durable::replace_json(&path, &GivenUpLog { folder, end })
+}
+
+/// Returns the command that spares the operator a comparison, if the latest recovery has kept all that this node had.
+pub(crate) fn needless_comparison(consensus: &Consensus, data_dir: &Path) -> io::Result<Option<Command>> {
+    let folder = GivenUpFolder { node: consensus.node(), epoch: consensus.status().epoch };
+    if !consensus.local().read(uncompared).map_err(io::Error::other)?.contains(&folder) {
+        return Ok(None);
+    }
+
+    let path = folder_before(data_dir, folder.epoch).join(GIVEN_UP_FILE);
+    let Some(log) = portolan_durable::load_json::<GivenUpLog>(&path)? else { return Ok(None) };
+    let is_recovered = consensus.local().read(|view| log.is_recovered(view)).map_err(io::Error::other)?;
+    Ok(is_recovered.then_some(Command::Recovery(RecoveryCommand::RecordComparison(folder))))
 }
 
 /// Saves the settings of encryption at rest, which the recovered cluster may have missed. A repetition finds no state.

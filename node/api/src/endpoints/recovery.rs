@@ -1,7 +1,7 @@
 //! `/api/v1/recovery`: the survivors of a lost majority, and the recovery from this node.
 
 use super::shared::{BAD_DELETION, BAD_REQUEST, NODE_KEPT};
-use crate::endpoint::ParameterKind::Flag;
+use crate::endpoint::ParameterKind::{Flag, Text};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
 use http::Method;
@@ -25,7 +25,7 @@ pub const RECOVER: AdminEndpoint<RecoveryStarted> =
             "Recover the cluster from a lost majority with this node as its only voter. Only the admin token of the \
              node permits this.",
         )
-        .takes(&[FINISH, REJOIN])
+        .takes(&[COMPARED, FINISH, REJOIN])
         .returns(&[(200, "The node restarts with the new epoch.")])
         .refuses(&[BAD_REQUEST, NODE_KEPT])
         .handled_by(|call, (), ()| Box::pin(recover(call)));
@@ -59,6 +59,12 @@ pub const DISMISS_DECISIONS: AdminEndpoint<DecisionsReport> =
             Box::pin(async move { Ok(audited(&call, call.registry.recovery.decisions.dismiss().await?)) })
         });
 
+const COMPARED: ApiParameter = ApiParameter::new(
+    "compared",
+    Text,
+    "NODE_ID:EPOCH: record instead that the cluster lacks nothing of the folder before-EPOCH of this member, as \
+     `portolan cluster recover --compare` does. The role admin suffices.",
+);
 const FINISH: ApiParameter = ApiParameter::new(
     "finish",
     Flag,
@@ -74,6 +80,11 @@ const REJOIN: ApiParameter = ApiParameter::new(
 
 async fn recover(call: AdminCall) -> Result<RecoveryStarted, ApiError> {
     let cluster = &call.registry.recovery.cluster;
+    if let Some(text) = call.query.get("compared") {
+        let reason = format!("must be NODE_ID:EPOCH, not {text:?}");
+        let (node, epoch) = parse_folder(text).ok_or(ApiError::Query { key: "compared", reason })?;
+        return Ok(cluster.record_comparison(node, epoch).await?);
+    }
     if call.flag("finish")? {
         return Ok(cluster.finish().await?);
     }
@@ -81,6 +92,11 @@ async fn recover(call: AdminCall) -> Result<RecoveryStarted, ApiError> {
         return Err(RegistryError::Denied(AccessDenied::NeedsAdminToken).into());
     }
     Ok(if call.flag("rejoin")? { cluster.rejoin().await? } else { cluster.recover().await? })
+}
+
+fn parse_folder(text: &str) -> Option<(u64, u64)> {
+    let (node, epoch) = text.split_once(':')?;
+    Some((node.parse().ok()?, epoch.parse().ok()?))
 }
 
 fn audited(call: &AdminCall, report: DecisionsReport) -> DecisionsReport {

@@ -77,6 +77,7 @@ fn deletion_detail(error: &DeletionError) -> Option<Value> {
         | E::Paused { .. }
         | E::NotReady
         | E::AwaitsMembers { .. }
+        | E::AwaitsComparison { .. }
         | E::AfterRecovery { .. }
         | E::AfterDowntime { .. }
         | E::Invalid { .. }

@@ -506,6 +506,7 @@ fn deletion(error: &DeletionError) -> ErrorResponse {
         | E::Paused { .. }
         | E::NotReady
         | E::AwaitsMembers { .. }
+        | E::AwaitsComparison { .. }
         | E::AfterRecovery { .. }
         | E::AfterDowntime { .. } => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::Unsupported),
         E::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),

@@ -145,7 +145,7 @@ pub struct RecoverArgs {
     #[arg(long)]
     pub rejoin: bool,
     /// Let the nodes delete unneeded files again. After a recovery, they otherwise delete no files until one day after
-    /// every missing node has returned or been removed
+    /// every missing node has returned or been removed, nor while the status asks for --compare
     #[arg(long, conflicts_with_all = ["force_new_cluster", "compare", "rejoin", "decisions"])]
     pub finish: bool,
     /// List the protective decisions, such as revocations and purges, that a restore from a backup has undone, and

@@ -15,9 +15,12 @@ use crate::storage::state_machine::{apply_entries, entry_bytes};
 use bytes::Bytes;
 use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
-use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies, restored_downtime};
+use portolan_meta::founding::{
+    INDEX_GAP, NODE_FAMILIES, recovered, recovered_log, restored, restored_copies, restored_downtime,
+};
 use portolan_meta::id::{FileId, NodeId, StoreId};
-use portolan_meta::view::{View, Writes};
+use portolan_meta::recovery::EpochLogEnd;
+use portolan_meta::view::{View, ViewError, Writes};
 use portolan_meta::{Overlay, codec, query};
 use portolan_meta_apply::apply;
 use portolan_oci::Digest;
@@ -27,6 +30,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
+
+/// File in a [`folder_before`] with its [`portolan_meta::recovery::GivenUpLog`].
+pub const GIVEN_UP_FILE: &str = "given-up.json";
 
 /// Folder of the Raft log in a data folder.
 const LOG: &str = "raft";
@@ -98,7 +104,9 @@ pub fn recover_folder(data_dir: &Path, storage: &StoreConfig, node: NodeId, epoc
         let (applied, _) = markers::of_state(&state)?;
         let last_term = applied.map_or(0, |applied| applied.leader_id.term);
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last_term) + 1;
-        let changes = state.read(|view| recovered(view, node, epoch, since_ms)).map_err(io::Error::other)?;
+        let mut changes = state.read(|view| recovered(view, node, epoch, since_ms)).map_err(io::Error::other)?;
+        let end = state.read(|view| epoch_log_end(view, applied)).map_err(io::Error::other)?;
+        changes.rows.extend(state.read(|view| recovered_log(view, end)).map_err(io::Error::other)?);
         write_founding(&state, &changes, node, (term, index_of(applied) + INDEX_GAP))?;
     }
     make_durable(&state)?;
@@ -182,6 +190,36 @@ pub fn read_stopped_node<R>(
         }
     }
     Ok(read(&overlay))
+}
+
+/// Returns the end of the log of a stopped node; `None` if the node belongs to no cluster yet.
+///
+/// # Errors
+/// See [`read_stopped_node`].
+pub fn stopped_log_end(data_dir: &Path, storage: &StoreConfig) -> io::Result<Option<EpochLogEnd>> {
+    let last = last_log_id(data_dir, storage)?;
+    read_stopped_node(data_dir, storage, |view| epoch_log_end(view, last))?.map_err(io::Error::other)
+}
+
+fn last_log_id(data_dir: &Path, storage: &StoreConfig) -> io::Result<Option<LogId>> {
+    require(&data_dir.join(STATE).join("CURRENT-STATE"))?;
+    let log = open_log(data_dir, storage)?;
+    let state = StateDatabase::open(data_dir, storage).map_err(io::Error::other)?;
+
+    let (mut last, _) = markers::of_state(&state)?;
+    for entry in unapplied(&log, &state)? {
+        last = Some(entry?.log_id);
+    }
+    Ok(last)
+}
+
+fn epoch_log_end(view: &dyn View, last: Option<LogId>) -> Result<Option<EpochLogEnd>, ViewError> {
+    Ok(query::cluster(view)?.zip(last).map(|(cluster, last)| EpochLogEnd {
+        epoch: cluster.epoch,
+        term: last.leader_id.term,
+        leader: NodeId(last.leader_id.node_id),
+        index: last.index,
+    }))
 }
 
 /// Returns the folder for the data that a node gives up when it begins or follows an epoch.
@@ -352,12 +390,13 @@ fn remove_dir(path: &Path) -> io::Result<()> {
 mod tests {
     use super::{
         Arc, Bytes, EncodedProposal, EntryPayload, LeaderId, LogEntry, LogId, NodeId, Path, RaftLog, StateDatabase,
-        StoreConfig, apply_entries, apply_log, confirmed_clock, encode, mpsc, query, recover_folder,
+        StoreConfig, apply_entries, apply_log, confirmed_clock, encode, mpsc, query, recover_folder, stopped_log_end,
     };
     use portolan_meta::codec::encode_proposal;
     use portolan_meta::command::{Command, Proposal, ProposalKey};
     use portolan_meta::level::NEWEST;
-    use portolan_meta::recovery::recovery;
+    use portolan_meta::recovery::{EpochLogEnd, GivenUpLog, recovery};
+    use portolan_meta::row::GivenUpFolder;
 
     fn entry(index: u64, at_ms: u64) -> LogEntry {
         let key = ProposalKey { node: NodeId(1), incarnation: 1, sequence: index, settled_below: 0 };
@@ -396,6 +435,28 @@ mod tests {
             let (row, clock_ms) = state.read(|view| (recovery(view), query::clock_ms(view)));
             let row = row.expect("a valid row").expect("a recovery");
             assert_eq!((row.at_ms, clock_ms.expect("a valid row")), (1_000, 9_000), "{is_repetition}");
+        }
+    }
+
+    #[test]
+    fn a_member_has_lost_nothing_unless_its_log_ends_later_than_the_recovered_one() {
+        let folder = tempfile::tempdir().expect("cannot create a folder");
+        let storage = StoreConfig::default();
+        drop(stopped_node(folder.path()));
+        let end = stopped_log_end(folder.path(), &storage).expect("cannot read the folder").expect("a log");
+        assert_eq!(end, EpochLogEnd { epoch: 0, term: 1, leader: NodeId(1), index: 2 });
+
+        recover_folder(folder.path(), &storage, NodeId(1), 8).expect("cannot recover the folder");
+        let state = StateDatabase::open(folder.path(), &storage).expect("cannot open the state");
+        for (end, expected) in [
+            (Some(end), true),
+            (Some(EpochLogEnd { index: 1, ..end }), true),
+            (Some(EpochLogEnd { index: 3, ..end }), false),
+            (Some(EpochLogEnd { term: 2, index: 1, ..end }), false),
+            (None, false),
+        ] {
+            let log = GivenUpLog { folder: GivenUpFolder { node: NodeId(2), epoch: 8 }, end };
+            assert_eq!(state.read(|view| log.is_recovered(view)).expect("a valid row"), expected, "{end:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use portolan_meta::level::level;
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
-use portolan_meta::recovery::{backups, drill, is_settled, recovery};
+use portolan_meta::recovery::{UNCOMPARED, backups, drill, is_settled, recovery, uncompared};
 use portolan_meta::row::{BackupRow, DrillRow, NodeRole, NodeState, RecoveryRow, ScrubRow};
 use portolan_meta::view::ViewError;
 
@@ -25,9 +25,11 @@ pub(super) fn change(
     }
     match command {
         RecoveryCommand::StartDrill { region, for_ms, by } => start_drill(tx, region, *for_ms, by),
-        RecoveryCommand::EndWait => {
-            if let Some(row) = recovery(tx.view())?.filter(|row| row.awaited.is_empty()) {
-                tx.put(Family::Sys, key::RECOVERY.to_vec(), &RecoveryRow { until_ms: 0, ..row });
+        RecoveryCommand::EndWait => end_wait(tx),
+        RecoveryCommand::RecordComparison(folder) => {
+            let mut folders = uncompared(tx.view())?;
+            if folders.remove(folder) {
+                tx.put(Family::Sys, UNCOMPARED.to_vec(), &folders);
             }
             Ok(Outcome::Done)
         }
@@ -46,6 +48,17 @@ pub(super) fn change(
             Ok(Outcome::Done)
         }
     }
+}
+
+fn end_wait(tx: &mut ApplyTransaction<'_>) -> Result<Outcome, ViewError> {
+    let Some(row) = recovery(tx.view())?.filter(|row| row.awaited.is_empty()) else { return Ok(Outcome::Done) };
+    tx.put(Family::Sys, key::RECOVERY.to_vec(), &RecoveryRow { until_ms: 0, ..row });
+
+    // Even the removal of a missing row changes the digest of the replica, which earlier levels compute too.
+    if !uncompared(tx.view())?.is_empty() {
+        tx.delete(Family::Sys, UNCOMPARED.to_vec());
+    }
+    Ok(Outcome::Done)
 }
 
 fn record_backup(tx: &mut ApplyTransaction<'_>, target: &str, every_ms: Option<u64>) -> Result<Outcome, ViewError> {

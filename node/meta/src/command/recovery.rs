@@ -1,6 +1,6 @@
 //! Commands for recoveries, backups, drills and the scrub.
 
-use crate::row::DecisionRow;
+use crate::row::{DecisionRow, GivenUpFolder};
 use serde::{Deserialize, Serialize};
 
 /// A command about recoveries, backups, drills or the scrub.
@@ -30,6 +30,8 @@ pub enum RecoveryCommand {
     RepeatDecision(Box<DecisionRow>),
     /// Forgets the decisions that a restore has undone. Repeat it while the outcome is `MoreToDo`.
     DismissDecisions,
+    /// Records that the cluster lacks nothing of the metadata that a member has given up.
+    RecordComparison(GivenUpFolder),
 }
 
 impl RecoveryCommand {
@@ -43,6 +45,7 @@ impl RecoveryCommand {
             Self::EndBackups { .. } => "EndBackups",
             Self::RepeatDecision(_) => "RepeatDecision",
             Self::DismissDecisions => "DismissDecisions",
+            Self::RecordComparison(_) => "RecordComparison",
         }
     }
 }

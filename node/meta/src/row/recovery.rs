@@ -17,6 +17,14 @@ pub struct RecoveryRow {
     pub until_ms: u64,
 }
 
+/// The folder `before-EPOCH`, to which a member moves its metadata when it follows a recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct GivenUpFolder {
+    pub node: NodeId,
+    /// The epoch that the recovery has begun.
+    pub epoch: u64,
+}
+
 /// The drill in progress: for a while, the nodes of a region behave as if it had failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrillRow {

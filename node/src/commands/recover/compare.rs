@@ -15,6 +15,7 @@ use folder::{FolderImage, FolderManifest, LostFolder, data_keys};
 use indicatif::ProgressIterator;
 use live::{LiveRegistry, LostImage};
 use objects::FolderBuckets;
+use portolan_api::endpoints::recovery::RECOVER;
 use portolan_cli::cli::RecoverArgs;
 use portolan_cli::client::NodeClient;
 use portolan_cli::commands::decisions::render_decisions;
@@ -60,13 +61,31 @@ pub(super) async fn run(args: &RecoverArgs, path: &Path) -> Result<(), CommandEr
     let state = LiveState::download(&client).await?.map(Arc::new);
     let found = FolderComparison::of(&parts, &live, state.as_ref()).await?;
     print_line(&if args.query.json { found.to_json() } else { found.render() })?;
-    if found.is_empty() || !is_approved(args, "Bring them back to the cluster?")? {
-        return Ok(());
+
+    if !found.is_empty() {
+        if !is_approved(args, "Bring them back to the cluster?")? {
+            return Ok(());
+        }
+        live.folder_keys = data_keys(path, &args.master_key).await?;
+        found.bring_back(&parts, &live, &client).await?;
+        if !args.query.json {
+            print_line("The cluster has these now.")?;
+        }
     }
-    live.folder_keys = data_keys(path, &args.master_key).await?;
-    found.bring_back(&parts, &live, &client).await?;
-    if !args.query.json {
-        print_line("The cluster has these now.")?;
+
+    // Without the state, the decisions were not examined.
+    let Some(state) = state else { return Ok(()) };
+    record_comparison(&parts, &state, &client).await
+}
+
+/// Ends the warning about these folders, and the wait of the deletion for them.
+async fn record_comparison(parts: &[LostFolder], state: &LiveState, client: &NodeClient) -> Result<(), CommandError> {
+    let uncompared = state.uncompared()?;
+    for part in parts {
+        if let Some(folder) = part.given_up()?.filter(|folder| uncompared.contains(folder)) {
+            let compared = format!("{}:{}", folder.node.0, folder.epoch);
+            client.call(&RECOVER, &[("compared", compared.as_str())]).await?;
+        }
     }
     Ok(())
 }

@@ -4,10 +4,11 @@ use super::world::{PIN_MS, World, boot, digest};
 use portolan_meta::command::{Command, DeletionCommand, MembershipCommand, NodeBoot, RecoveryCommand};
 use portolan_meta::founding::recovered;
 use portolan_meta::id::NodeId;
+use portolan_meta::level::COMPARED_FOLDERS;
 use portolan_meta::limits::{DRILL_MS, RECOVERY_KEPT_MS};
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
-use portolan_meta::recovery::{drill, is_settled, latest_drill, recovery, scrub_request};
-use portolan_meta::row::{DrillRow, MemberIntent, NodeRole, NodeState, ScrubRow};
+use portolan_meta::recovery::{drill, is_settled, latest_drill, recovery, scrub_request, uncompared};
+use portolan_meta::row::{DrillRow, GivenUpFolder, MemberIntent, NodeRole, NodeState, ScrubRow};
 
 fn run(world: &mut World, command: RecoveryCommand) -> Outcome {
     world.run(1, Command::Recovery(command))
@@ -124,4 +125,43 @@ fn a_recovery_below_level_2_is_settled_after_the_upgrade() {
     restart(&mut world, 3, "ap", 2);
     assert!(!is_settled(&world.state, world.now_ms).unwrap());
     assert!(is_settled(&world.state, world.now_ms + RECOVERY_KEPT_MS).unwrap());
+}
+
+/// A cluster that node 1 has recovered with the epoch 7, and to which node 2 has returned.
+fn world_with_returned_member() -> World {
+    let mut world = World::ready();
+    for level in 3..=COMPARED_FOLDERS {
+        assert_eq!(world.run(1, Command::RaiseLevel { level }), Outcome::Done);
+    }
+
+    recover(&mut world, 7);
+    restart(&mut world, 2, "us", 2);
+    world
+}
+
+fn uncompared_folders(world: &World) -> Vec<(u64, u64)> {
+    uncompared(&world.state).unwrap().iter().map(|folder| (folder.node.0, folder.epoch)).collect()
+}
+
+#[test]
+fn deletion_waits_until_the_folder_of_a_returned_member_is_compared_or_given_up() {
+    let compared = |epoch| RecoveryCommand::RecordComparison(GivenUpFolder { node: NodeId(2), epoch });
+    for (command, expected) in [(compared(7), true), (compared(6), false), (RecoveryCommand::EndWait, true)] {
+        let mut world = world_with_returned_member();
+        world.set_state(3, NodeState::Down);
+        assert_eq!(world.set_intent(3, MemberIntent::Lost), Outcome::Done);
+        assert_eq!(world.change_members(MembershipCommand::RemoveMember { node: NodeId(3) }), Outcome::Done);
+        assert_eq!(uncompared_folders(&world), [(2, 7)]);
+        assert!(!is_settled(&world.state, u64::MAX).unwrap());
+
+        assert_eq!(run(&mut world, command), Outcome::Done);
+        assert_eq!(is_settled(&world.state, u64::MAX).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_second_recovery_keeps_the_uncompared_folders_of_returned_members() {
+    let mut world = world_with_returned_member();
+    recover(&mut world, 8);
+    assert_eq!(uncompared_folders(&world), [(2, 7), (2, 8), (3, 8)]);
 }

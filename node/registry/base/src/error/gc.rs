@@ -111,6 +111,13 @@ pub enum DeletionError {
          `portolan cluster remove NODE --lost`, then `portolan cluster recover --finish`"
     )]
     AwaitsMembers { nodes: String },
+    /// Members that have returned after a recovery may have images that the cluster lacks.
+    #[error(
+        "after the recovery of the cluster, no files are deleted until the old metadata of {nodes} is compared with the \
+         cluster; `portolan cluster status` shows the command. To give up that data, run \
+         `portolan cluster recover --finish`"
+    )]
+    AwaitsComparison { nodes: String },
     /// The wait after a recovery is not over.
     #[error(
         "after the recovery of the cluster, no files are deleted until {until}, because lost images may need them; \

@@ -15,8 +15,10 @@ use portolan_consensus::{
 };
 use portolan_meta::access::settings;
 use portolan_meta::command::RecoveryCommand;
+use portolan_meta::id::NodeId;
 use portolan_meta::query;
 use portolan_meta::recovery::recovery;
+use portolan_meta::row::GivenUpFolder;
 use portolan_meta::view::{View, ViewError};
 use portolan_peer::{HelloCall, Peers};
 use portolan_registry_base::error::RegistryError;
@@ -171,6 +173,16 @@ impl ClusterRecovery {
             Some(wait) => Err(RegistryError::Recovery(wait.to_string())),
             None => Ok(RecoveryStarted { epoch: status.epoch }),
         }
+    }
+
+    /// Records that the cluster lacks nothing of the folder that a member has given up to follow this epoch.
+    ///
+    /// # Errors
+    /// `Recovery` if the upgrade is not finished, `NoQuorum`.
+    pub async fn record_comparison(&self, node: u64, epoch: u64) -> Result<RecoveryStarted, RegistryError> {
+        let folder = GivenUpFolder { node: NodeId(node), epoch };
+        self.writer.propose(RecoveryCommand::RecordComparison(folder)).await?;
+        Ok(RecoveryStarted { epoch: self.consensus.status().epoch })
     }
 
     /// Lets this node give up its part of the cluster, and follow the members that have recovered the cluster without

@@ -1,13 +1,13 @@
-//! Warnings about what protects the data: backups, residency, and decisions that a restore has undone.
+//! Warnings about what protects the data: backups, residency, and decisions that a restore or a recovery has undone.
 
-use super::warnings::Warning;
+use super::warnings::{NamedNode, Warning};
 use portolan_meta::decisions::{lacking, undone};
 use portolan_meta::deletion::{downtime_wait, repos_below};
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{Regions, RepoPrefix};
 use portolan_meta::query;
-use portolan_meta::recovery::backups;
+use portolan_meta::recovery::{backups, recovery, uncompared};
 use portolan_meta::row::{BackupRow, NodeRole, NodeRow};
 use portolan_meta::view::{View, ViewError};
 
@@ -36,6 +36,7 @@ pub(super) fn warnings(view: &dyn View, nodes: &[NodeRow], now_ms: u64) -> Resul
     if rows.len() == CHECKED_DECISIONS || !lacking(view, &rows)?.is_empty() {
         found.push(Warning::DecisionsUndone);
     }
+    found.extend(of_returned_members(view, nodes)?);
     let regions: Vec<&str> =
         nodes.iter().filter(|node| node.role == NodeRole::Full).map(|node| node.region.as_str()).collect();
     let outside = forbidden_prefixes(view, &regions)?.into_iter();
@@ -43,6 +44,19 @@ pub(super) fn warnings(view: &dyn View, nodes: &[NodeRow], now_ms: u64) -> Resul
         outside.map(|(prefix, regions)| Warning::OutsideRegions { prefix: prefix.as_str().to_owned(), regions }),
     );
     Ok(found)
+}
+
+/// Members that have returned after a recovery with metadata that nobody has compared with the cluster.
+fn of_returned_members(view: &dyn View, nodes: &[NodeRow]) -> Result<Vec<Warning>, ViewError> {
+    let awaited = recovery(view)?.map(|row| row.awaited).unwrap_or_default();
+    let returned = uncompared(view)?.into_iter().filter(|folder| !awaited.contains(&folder.node));
+
+    let warnings = returned.filter_map(|folder| {
+        let row = nodes.iter().find(|row| row.id == folder.node)?;
+        let node = NamedNode { name: row.name.clone(), address: row.peer.clone() };
+        Some(Warning::RecoveryUncompared { node, epoch: folder.epoch })
+    });
+    Ok(warnings.collect())
 }
 
 /// Returns the prefixes with repositories that none of these regions may store, each with its permitted regions.
@@ -66,10 +80,14 @@ pub fn forbidden_prefixes(view: &dyn View, regions: &[&str]) -> Result<Vec<(Repo
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{Regions, RepoPrefix, query, warnings};
+    use portolan_meta::codec::encode;
     use portolan_meta::command::{Command, RecoveryCommand};
     use portolan_meta::family::Family;
+    use portolan_meta::id::NodeId;
     use portolan_meta::key;
     use portolan_meta::policy::PolicyRow;
+    use portolan_meta::recovery::UNCOMPARED;
+    use portolan_meta::row::GivenUpFolder;
     use portolan_registry_deletion::lifecycle::usage::fixtures::{DAY, TestRegistry};
 
     fn names(registry: &TestRegistry, after_ms: u64) -> Vec<&'static str> {
@@ -117,5 +135,16 @@ mod tests {
             registry.run(Command::SetPolicy { prefix: RepoPrefix::parse(prefix).unwrap(), policy });
             assert_eq!(names(&registry, 0).contains(&"outside_regions"), is_reported, "{prefix} {region}");
         }
+    }
+
+    #[test]
+    fn a_returned_member_is_reported_until_its_folder_is_compared() {
+        let mut registry = TestRegistry::new();
+        let folder = GivenUpFolder { node: NodeId(1), epoch: 8 };
+        registry.state.put(Family::Sys, UNCOMPARED.to_vec(), encode(&vec![folder]));
+        assert_eq!(names(&registry, 0), ["recovery_uncompared"]);
+
+        registry.run(Command::Recovery(RecoveryCommand::RecordComparison(folder)));
+        assert!(names(&registry, 0).is_empty());
     }
 }

@@ -343,6 +343,8 @@ pub enum Warning {
         /// End of the wait once no member is awaited any more.
         until: SystemTime,
     },
+    /// A member has returned after the recovery that began this epoch, and may have changes that the cluster lacks.
+    RecoveryUncompared { node: NamedNode, epoch: u64 },
     /// The cluster has one or two voters and too few nodes for more.
     NoSpareVoter {
         /// Number of voters.
@@ -468,6 +470,7 @@ kinds! {
     NodeLeaving "node_leaving" Notice,
     NodeInMaintenance "node_in_maintenance" Notice,
     RecoveryUnsettled "recovery_unsettled" Notice,
+    RecoveryUncompared "recovery_uncompared" Warning,
     NoSpareVoter "no_spare_voter" Notice,
     EvenVoters "even_voters" Notice,
     CriticalRegion "critical_region" Notice,
@@ -508,6 +511,7 @@ impl Warning {
             | Self::ProfileDiffers { node, .. }
             | Self::Unlisted { node, .. }
             | Self::NodeInMaintenance { node, .. }
+            | Self::RecoveryUncompared { node, .. }
             | Self::NotInGroup { node, .. }
             | Self::MemberListOutdated { node, .. } => Some(node),
             Self::NodeNotReady(fault)

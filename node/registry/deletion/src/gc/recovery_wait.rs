@@ -1,20 +1,31 @@
 //! The waits of the garbage collection: after a recovery, and after a downtime.
 
 use portolan_meta::deletion;
+use portolan_meta::id::NodeId;
 use portolan_meta::membership::members;
-use portolan_meta::recovery::recovery;
+use portolan_meta::recovery::{recovery, uncompared};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::DeletionError;
 use portolan_units::time::rfc3339;
+use std::collections::BTreeSet;
 
 /// The refusal that names the end of the wait; `None` if there is no wait.
 pub fn recovery_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionError>, ViewError> {
     let Some(row) = recovery(view)? else { return Ok(None) };
-    if row.awaited.is_empty() {
-        return Ok((row.until_ms > now_ms).then(|| DeletionError::AfterRecovery { until: rfc3339(row.until_ms) }));
+    if !row.awaited.is_empty() {
+        return Ok(Some(DeletionError::AwaitsMembers { nodes: member_names(view, &row.awaited)? }));
     }
-    let awaited = members(view)?.into_iter().filter(|(id, _)| row.awaited.contains(id)).map(|(_, member)| member.name);
-    Ok(Some(DeletionError::AwaitsMembers { nodes: awaited.collect::<Vec<_>>().join(", ") }))
+
+    let returned: BTreeSet<NodeId> = uncompared(view)?.iter().map(|folder| folder.node).collect();
+    if !returned.is_empty() {
+        return Ok(Some(DeletionError::AwaitsComparison { nodes: member_names(view, &returned)? }));
+    }
+    Ok((row.until_ms > now_ms).then(|| DeletionError::AfterRecovery { until: rfc3339(row.until_ms) }))
+}
+
+fn member_names(view: &dyn View, nodes: &BTreeSet<NodeId>) -> Result<String, ViewError> {
+    let names = members(view)?.into_iter().filter(|(id, _)| nodes.contains(id)).map(|(_, member)| member.name);
+    Ok(names.collect::<Vec<_>>().join(", "))
 }
 
 /// The refusal that names the end of the wait after a downtime; `None` if there is no wait.

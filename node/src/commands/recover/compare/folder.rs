@@ -5,11 +5,12 @@ use crate::commands::backup::keys::CommandKeys;
 use bytes::Bytes;
 use portolan_cipher::KeyLookup;
 use portolan_cli::cli::MasterKeyArgs;
-use portolan_consensus::read_stopped_node;
+use portolan_consensus::{GIVEN_UP_FILE, read_stopped_node};
 use portolan_keyring::Keyring;
 use portolan_meta::manifest_tree::{for_each_group, manifests_after};
 use portolan_meta::query;
-use portolan_meta::row::{Child, ChildKind, ManifestPlace};
+use portolan_meta::recovery::GivenUpLog;
+use portolan_meta::row::{Child, ChildKind, GivenUpFolder, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_process::error::CommandError;
@@ -90,6 +91,16 @@ impl LostFolder {
         }
         let lock = DataDir::lock(path).map_err(|error| CommandError::Recovery(Box::new(error)))?;
         Ok(Self { path: path.to_owned(), _lock: lock })
+    }
+
+    /// Returns the member that has given up this folder, with the epoch that it followed; `None` for a data folder.
+    ///
+    /// # Errors
+    /// The description of the folder is damaged.
+    pub(super) fn given_up(&self) -> Result<Option<GivenUpFolder>, CommandError> {
+        let path = self.path.join(GIVEN_UP_FILE);
+        let log: Option<GivenUpLog> = portolan_durable::load_json(&path).map_err(CommandError::file(&path))?;
+        Ok(log.map(|log| log.folder))
     }
 
     /// Returns the manifests and tags that were pushed since a time.

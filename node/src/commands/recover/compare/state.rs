@@ -11,7 +11,8 @@ use portolan_meta::id::StoreId;
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::placement::Topology;
 use portolan_meta::query;
-use portolan_meta::row::{DecisionRow, ManifestPlace};
+use portolan_meta::recovery::uncompared;
+use portolan_meta::row::{DecisionRow, GivenUpFolder, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_process::error::CommandError;
@@ -80,6 +81,11 @@ impl LiveState {
             let (unknown, is_unrecorded) = (unknown(live, folder)?, level(live)?.min(level(folder)?) < DECISIONS);
             Ok(DecisionDifference { lost: lacking(live, &unknown)?, unknown, purged: purged.collect(), is_unrecorded })
         })
+    }
+
+    /// The folders whose comparison the cluster waits for.
+    pub(super) fn uncompared(&self) -> Result<BTreeSet<GivenUpFolder>, BackupError> {
+        Ok(self.state.read(uncompared)?)
     }
 
     /// Whether an image was moved to the trash after a time.

@@ -80,6 +80,7 @@ impl Warning {
             Self::NodeOut { silent, joins, .. } => return Some(replacement(silent, *joins)),
             Self::NodeDraining(drain) => return drain.is_complete().then(|| about_node("remove", &drain.node)),
             Self::RecoveryUnsettled { awaited, .. } => return awaited.first().map(write_off),
+            Self::RecoveryUncompared { epoch, .. } => return Some(comparison(*epoch)),
             Self::NoSpareVoter { joins: JoinMethod::Token, .. }
             | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::Token, .. } => ADD_WITNESS,
             Self::OneFullNode { regions, joins: JoinMethod::Token } | Self::OutsideRegions { regions, .. } => {
@@ -127,6 +128,10 @@ fn replacement(silent: &SilentNode, joins: JoinMethod) -> String {
         JoinMethod::Token => format!("portolan cluster replace {}", silent.node.name),
         JoinMethod::MemberList => write_off(&silent.node),
     }
+}
+
+fn comparison(epoch: u64) -> String {
+    format!("sudo {RECOVER} --compare /var/lib/portolan/before-{epoch}")
 }
 
 fn write_off(node: &NamedNode) -> String {

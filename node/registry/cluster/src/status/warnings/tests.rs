@@ -89,6 +89,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::NodeLeaving(departure(Some(12), true)),
         Warning::NodeInMaintenance { node: node(), until: UNIX_EPOCH, waiting: None },
         Warning::RecoveryUnsettled { awaited: vec![node()], until: UNIX_EPOCH },
+        Warning::RecoveryUncompared { node: node(), epoch: 8 },
         Warning::NoSpareVoter { voters: 1, joins },
         Warning::EvenVoters(4),
         Warning::CriticalRegion { region: "eu".to_owned(), votes: 2, voters: 3, is_avoidable: false, joins },

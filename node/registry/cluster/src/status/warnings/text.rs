@@ -37,6 +37,7 @@ fn text(warning: &Warning) -> String {
         Warning::BackupOverdue { target, last_ms, every_ms } => overdue(target, *last_ms, *every_ms, &command),
         Warning::NoBackup => format!("the cluster knows no backup from the last 8 days; make one with `{command}`"),
         Warning::RecoveryUnsettled { awaited, until } => recovery::unsettled(awaited, *until, &command),
+        Warning::RecoveryUncompared { node, .. } => recovery::uncompared(node, &command),
         Warning::OneMoreFailure { answering, voters, missing, .. } => no_margin(*answering, *voters, missing, &command),
         Warning::StatesDiffer { nodes, index } => states_differ(nodes, *index, &command),
         Warning::ClockOff { node, offset_ms } => clock_off(node, *offset_ms, &command),
@@ -86,8 +87,7 @@ fn text(warning: &Warning) -> String {
         Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
         Warning::EncryptionFailing(text) => format!("encryption at rest fails: {text}; `{command}` names the nodes"),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
-        Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
-        Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
+        Warning::CertificateEnded(ending) | Warning::CertificateEnds(ending) => expiry(warning, ending, &command),
         Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) => text.clone(),
         Warning::OneFullNode { regions, .. } => one_full_node(regions, &command),
         Warning::UnboundCertificates => unbound_certificates(&command),
@@ -383,7 +383,8 @@ fn ending_secret(secret: &EndingSecret) -> String {
 }
 
 /// `command` is empty if an operator has to replace the file of the certificate.
-fn certificate_ends(certificate: &NodeCertificate, ends: &str, command: &str) -> String {
+fn expiry(warning: &Warning, certificate: &NodeCertificate, command: &str) -> String {
+    let ends = if matches!(warning, Warning::CertificateEnded(_)) { "expired" } else { "expires" };
     let (which, remedy) = match (certificate.purpose.as_str(), certificate.is_of_cluster) {
         ("peer_ca", true) => {
             ("peer CA", format!("Replace the CA with `{command}`; for a CA of your own, add --ca-cert and --ca-key"))

@@ -20,15 +20,22 @@ pub(super) fn unsettled(awaited: &[NamedNode], until: SystemTime, command: &str)
         // It may be tomorrow.
         let until = time::moment(until, until + DAY);
         return format!(
-            "all members have returned or left since the recovery of the cluster; the nodes delete no files until \
-             {until}, so that you can push images again that only a returned node has; `portolan cluster recover \
-             --finish` ends the wait"
+            "all members have returned or left since the recovery of the cluster; the nodes delete no files at least \
+             until {until}, so that you can push images again that only a returned node has; `portolan cluster \
+             recover --finish` ends the wait"
         );
     }
     let names = awaited.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "the nodes delete no files, because these members have not returned since the recovery of the cluster: \
          {names}. Start them, or write off those whose data folder is lost, with `{command}`"
+    )
+}
+
+pub(super) fn uncompared(node: &NamedNode, command: &str) -> String {
+    format!(
+        "{node} has returned, and may have revocations and images that the recovery of the cluster has lost. The nodes \
+         delete no files until you run `{command}` on its machine; adapt the path if the node has another data folder"
     )
 }
 
