@@ -5,14 +5,14 @@ use crate::errors::ApiError;
 use crate::limits::request_body::{RequestBodyError, read_request_body};
 use crate::protocol::headers;
 use axum::body::Body;
-use http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
 use portolan_auth::Scope;
 use portolan_oci::media_type::is_unknown_manifest;
 use portolan_oci::{Reference, RepoName, Tag};
 use portolan_registry::config::TAGS_PER_PUSH;
 use portolan_registry::stats::ManifestRequest;
-use portolan_registry::{AuditValues, BodyError, DeletionError, ManifestPush, RegistryError, Role};
+use portolan_registry::{AccessMode, AuditValues, BodyError, DeletionError, ManifestPush, RegistryError, Role};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -80,7 +80,16 @@ const fn tag_of(reference: &Reference) -> Option<&Tag> {
 fn is_part_of_push(call: &AuthorizedRequest, repo: &RepoName) -> bool {
     let is_for_push = |scope: &Scope| scope.permits(repo, Role::Writer);
     let scopes = call.identity.scopes.as_deref().filter(|_| call.identity.defect.is_none());
-    call.is_head() && scopes.is_some_and(|scopes| scopes.iter().any(is_for_push))
+
+    // Unless roles are enforced, clients push without a token.
+    let is_open_push = || call.registry.access.mode() != AccessMode::Enforce && accepts_one_type(call);
+    call.is_head() && scopes.map_or_else(is_open_push, |scopes| scopes.iter().any(is_for_push))
+}
+
+/// Before a push, containerd accepts the type of its own manifest and `*/*`. Before a pull, it lists all types.
+fn accepts_one_type(call: &AuthorizedRequest) -> bool {
+    let types = call.header(&ACCEPT).and_then(|accept| accept.strip_suffix(", */*"));
+    types.is_some_and(|types| !types.contains(','))
 }
 
 pub(crate) async fn put(

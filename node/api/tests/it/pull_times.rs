@@ -1,6 +1,6 @@
 //! The times of pulls: they cost no write, and protect images from rules.
 
-use crate::support::{Client, Server, until};
+use crate::support::{Client, IMAGE, INDEX, Server, until};
 use portolan_registry::{LifecycleSettings, Registry, RepoPrefix};
 use portolan_testing::{Setup, TIMEOUT};
 use serde_json::Value;
@@ -71,6 +71,41 @@ async fn a_push_of_an_existing_image_counts_although_the_client_only_asks_for_it
         if now > before { Ok(()) } else { Err(format!("{now} is not after {before}")) }
     })
     .await;
+    drop(registry);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn without_tokens_the_lookup_before_a_push_resets_the_age_but_that_before_a_pull_does_not() {
+    let server = Server::start().await;
+    let client = server.client(1);
+    let registry = server.cluster.registry(1);
+    client.push_image("a", "pulled", 1).await;
+    client.push_image("a", "rebuilt", 2).await;
+
+    let prefix = RepoPrefix::parse("a").unwrap();
+    let expiries = async || {
+        let rules =
+            LifecycleSettings { retention: Some(vec!["expire * older 1d".to_owned()]), ..LifecycleSettings::default() };
+        let plan = registry.lifecycle.set(&prefix, rules, (true, false)).await.unwrap().plan.unwrap();
+        ["pulled", "rebuilt"].map(|name| plan.tags.iter().find(|tag| tag.tag == name).unwrap().expires_at.clone())
+    };
+    let look_up = async |tag: &str, accept: String| {
+        let request = client.request("HEAD", &format!("/v2/a/manifests/{tag}")).header("Accept", accept);
+        assert_eq!(request.send().await.unwrap().status(), 200);
+    };
+    let [pulled, rebuilt] = expiries().await;
+    // With a rule about a short time, the node reports soon.
+    set_rule(&registry, "other", "untagged 1s").await;
+
+    look_up("pulled", format!("{IMAGE}, {INDEX}, */*")).await;
+    until(async || {
+        look_up("rebuilt", format!("{IMAGE}, */*")).await;
+        if expiries().await[1] > rebuilt { Ok(()) } else { Err("the age is the same".to_owned()) }
+    })
+    .await;
+    assert_eq!(expiries().await[0], pulled);
+
     drop(registry);
     server.stop().await;
 }
