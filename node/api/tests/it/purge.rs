@@ -204,3 +204,38 @@ async fn a_purge_that_is_interrupted_after_any_command_leaves_no_layer_when_it_i
     drop(registry);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn each_repetition_of_a_purge_names_the_copy_of_a_platform() {
+    let mut setup = Setup { nodes: 3, ..Setup::default() };
+    setup.registry.deletes.fence_timeout_ms = 500;
+    let server = Server::with(setup).await;
+    let client = server.client(1);
+    let registry = server.cluster.registry(1);
+
+    let (copy, platform) = client.push_image("a", "leak", 1).await;
+    let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [descriptor(IMAGE, &platform)]});
+    assert_eq!(client.put_manifest("a", "leak", INDEX, index.to_string().into_bytes()).await.status(), 201);
+    client.push_image("b", "copy", 1).await;
+
+    // This image only shares the layer.
+    let config = b"{\"other\":true}";
+    let layer = random(1, 3000);
+    client.push_blob("b", config).await;
+    let other = manifest(config, &[&layer]).to_string().into_bytes();
+    assert_eq!(client.put_manifest("b", "other", IMAGE, other).await.status(), 201);
+
+    server.cluster.cut(3);
+    let target = image("a:leak");
+    let request = PurgeRequest { reason: "token in a layer".to_owned(), dry_run: false };
+    for _ in 0..2 {
+        let readable = vec![RepoPrefix::default()];
+        let report = registry.gc.purge_and_find_copies(&target, &request, "mona", readable).await.unwrap();
+        assert!(!report.done, "{report:?}");
+        assert_eq!(report.remaining.images, [format!("b@{copy}")]);
+    }
+
+    server.cluster.heal(3);
+    drop(registry);
+    server.stop().await;
+}

@@ -114,10 +114,18 @@ impl Purges {
         Ok(PurgeReport { images, done, ..report })
     }
 
-    /// The platforms of an index, which only its row lists. So this has to precede the purge.
+    /// The platforms of an index. Of a deleted or purged one, the blobs identify those that are still stored. This has to
+    /// precede the purge, whose end removes its record.
     pub(super) async fn platforms_of(&self, image: &ImageRef) -> Result<Vec<Digest>, RegistryError> {
-        let (Some(PurgedImage { repo, digest, .. }), _) = self.find(image).await? else { return Ok(Vec::new()) };
-        self.steps.read(move |view| platforms(view, repo, &digest).map(Vec::from_iter)).await
+        let blobs = match self.find(image).await? {
+            (Some(PurgedImage { repo, digest, is_active: true, .. }), _) => {
+                return self.steps.read(move |view| platforms(view, repo, &digest).map(Vec::from_iter)).await;
+            }
+            (_, Some(unfinished)) => unfinished.blobs,
+            (Some(deleted), None) => deleted.blobs,
+            (None, None) => return Ok(Vec::new()),
+        };
+        self.steps.read(move |view| blobs.images(view)).await
     }
 
     /// Finds a purged image, or its platforms, outside the repositories that its purge covers.

@@ -2,7 +2,7 @@
 
 use portolan_meta::Overlay;
 use portolan_meta::codec::encode;
-use portolan_meta::deletion::{self, ManifestState, TrashEntry};
+use portolan_meta::deletion::{self, BlobReference, ManifestState, TrashEntry};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
@@ -13,10 +13,14 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference};
 use portolan_registry_base::contents::{ImageTooLarge, contents};
 use portolan_registry_base::image::ImageRef;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of manifests and blobs of an image.
 const MAX_CONTENTS: usize = 65_536;
+
+/// Number of manifests per blob that are compared with a purged image. A blob with more is a common layer, and the
+/// search finds each platform through its configuration too.
+const COMPARED_PER_BLOB: usize = 1_000;
 
 /// Blobs with their sizes in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +57,40 @@ impl PurgedBlobs {
 
     pub(super) fn remove(&mut self, digest: &Digest) {
         self.0.remove(digest);
+    }
+
+    /// Finds the images, in all repositories, that have only these blobs. They are copies of the purged image or of its
+    /// platforms.
+    pub(super) fn images(&self, view: &dyn View) -> Result<Vec<Digest>, ViewError> {
+        let mut compared = BTreeSet::new();
+        let mut images = Vec::new();
+
+        for blob in self.0.keys() {
+            for reference in deletion::references(view, blob, COMPARED_PER_BLOB)? {
+                if let BlobReference::Image { repo, digest } | BlobReference::Trash { repo, digest, .. } = reference
+                    && compared.insert(digest)
+                    && self.contains_image(view, &ManifestPlace { repo, digest })?
+                {
+                    images.push(digest);
+                }
+            }
+        }
+        Ok(images)
+    }
+
+    fn contains_image(&self, view: &dyn View, place: &ManifestPlace) -> Result<bool, ViewError> {
+        let Some((_, row)) = deletion::stored_manifest(view, place)? else { return Ok(false) };
+        if row.subject.is_some() {
+            return Ok(false);
+        }
+
+        let mut listed = BTreeSet::new();
+        manifest_tree::for_each_group(view, place.repo, &place.digest, row, |children| {
+            listed.extend(children.into_iter().map(|child| child.digest));
+            true
+        })?;
+        // Unrelated artifacts consist of the one blob `{}`, which most signatures have too.
+        Ok(listed.len() > 1 && listed.iter().all(|digest| self.contains(digest)))
     }
 
     /// Adds a blob that the cluster has.
