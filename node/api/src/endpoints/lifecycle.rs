@@ -55,7 +55,7 @@ pub const SET_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, LifecycleSe
              role operator. To weaken an inherited immutable, restore_ms or keep rule, the client needs its role on the \
              prefix that sets it.",
         )
-        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, IF_MATCH])
+        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, EXPIRE_IMMUTABLE, IF_MATCH])
         .accepts("LifecycleWanted")
         .returns(&[(200, "The change is committed, unless it was a dry run. `plan` shows what new rules delete.")])
         .refuses(&[BAD_DELETION, DELETION_KEPT, SETTINGS_CHANGED])
@@ -64,7 +64,7 @@ pub const SET_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, LifecycleSe
 pub const CLEAR_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, (), RepoPrefix> =
     AdminRoute::new(&Method::DELETE, "lifecycle", "clearLifecycle", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary("Remove these settings from a prefix, which then inherits all of them.")
-        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, IF_MATCH])
+        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, EXPIRE_IMMUTABLE, IF_MATCH])
         .returns(&[(200, "The settings are removed, unless it was a dry run.")])
         .refuses(&[BAD_DELETION, DELETION_KEPT, SETTINGS_CHANGED])
         .handled_by(|call, prefix, ()| Box::pin(change(call, prefix, LifecycleSettings::default())));
@@ -73,6 +73,12 @@ const SET_LIFECYCLE_ALL: ApiParameter = ApiParameter::new(
     "all",
     Flag,
     "true: the response lists all tags that the rules are about. Otherwise it lists some of each kind.",
+);
+
+const EXPIRE_IMMUTABLE: ApiParameter = ApiParameter::new(
+    "expire_immutable",
+    Flag,
+    "true: confirms that rules can delete further immutable tags after this change. Otherwise such a change is refused.",
 );
 
 const READABLE: ApiParameter = ApiParameter::new(
@@ -108,6 +114,7 @@ async fn change(
     settings: LifecycleSettings,
 ) -> Result<TaggedReply<LifecycleChange>, ApiError> {
     let options = (call.is_dry_run()?, call.flag("all")?);
+    let is_confirmed = call.flag("expire_immutable")?;
     let fields = audited_fields(&prefix, &settings, options.0);
     call.detail.set(&fields.iter().map(|(name, value)| (*name, value.as_str())).collect::<Vec<_>>());
     let lifecycle = &call.registry.lifecycle;
@@ -124,6 +131,9 @@ async fn change(
 
     // New rules are evaluated for all images below the prefix.
     let _slot = call.transfers.reports.take().await?;
+    if !options.0 && !is_confirmed {
+        lifecycle.check_immutable_tags(&prefix, &settings).await?;
+    }
     let change = match only_if {
         Some(_) => lifecycle.replace(&prefix, &before, settings, options).await?,
         None => lifecycle.set(&prefix, settings, options).await?,

@@ -249,7 +249,31 @@ async fn a_remaining_copy_is_named_only_to_a_client_that_may_see_its_repository(
 async fn a_regular_expression_is_accepted_with_a_warning() {
     let server = Server::start().await;
     let settings = json!({"immutable": ".*", "retention": ["expire * older 30d", "keep v.* always"]});
-    let changed = server.client(1).with_token(ADMIN_TOKEN).change("PUT", "lifecycle?prefix=team", &settings).await;
+    let target = "lifecycle?prefix=team&expire_immutable=true";
+    let changed = server.client(1).with_token(ADMIN_TOKEN).change("PUT", target, &settings).await;
     assert_eq!(changed["warnings"].to_string().matches("not a regular expression").count(), 2, "{changed}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_repeated_hold_keeps_what_its_request_omits() {
+    let server = Server::start().await;
+    let admin = server.client(1).with_token(ADMIN_TOKEN);
+    server.client(1).push_image("team/app", "v1", 1).await;
+    let hold = async |mut request: Value| {
+        request["name"] = json!("legal");
+        request["images"] = json!(["v1"]);
+        let report = admin.change("POST", "holds?prefix=team/app", &request).await;
+
+        let listed: Value = admin.get("/api/v1/holds?prefix=team").await.json().await.unwrap();
+        assert_eq!(report["until"], listed["holds"][0]["until"]);
+        json!([listed["holds"][0]["until"], listed["holds"][0]["reason"]])
+    };
+
+    let first = hold(json!({"for_ms": 3_600_000, "reason": "case 7"})).await;
+    assert!(first[0].is_string(), "{first}");
+    assert_eq!(hold(json!({})).await, json!([first[0], "case 7"]));
+    assert_eq!(hold(json!({"reason": "case 8"})).await, json!([first[0], "case 8"]));
+    assert_eq!(hold(json!({"for_ms": null})).await, json!([null, "case 8"]));
     server.stop().await;
 }

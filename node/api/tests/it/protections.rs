@@ -179,3 +179,22 @@ async fn a_reader_lists_the_rules_that_concern_it_and_a_preview_marks_immutable_
     }
     server.stop().await;
 }
+
+#[tokio::test]
+async fn from_level_6_rules_delete_immutable_tags_only_after_a_confirmation() {
+    for (level, status) in [(5, 200), (6, 400)] {
+        let server = Server::with_access(Setup { level, ..Setup::default() }).await;
+        let root = server.as_user(1, "root");
+        root.change("PUT", "lifecycle?prefix=team/app", &json!({ "immutable": "v*" })).await;
+
+        let rules = json!({ "retention": ["expire * unused 90d"] });
+        let preview = root.change("PUT", "lifecycle?prefix=team&dry_run=true", &rules).await;
+        assert_eq!(preview["expires_immutable"], true);
+        assert_eq!(put(&root, "lifecycle?prefix=team", &rules, "*").await, status);
+
+        root.change("PUT", "lifecycle?prefix=team&expire_immutable=true", &rules).await;
+        let further = json!({ "retention": ["expire * unused 90d", "untagged 7d"] });
+        assert_eq!(put(&root, "lifecycle?prefix=team", &further, "*").await, 200);
+        server.stop().await;
+    }
+}

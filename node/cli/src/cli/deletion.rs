@@ -4,7 +4,7 @@ use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, repo_prefix};
 use clap::{Args, Subcommand};
 use portolan_meta::limits::{GC_PAUSE_MS, LIFECYCLE_MS};
 use portolan_meta::tag_pattern::TagPattern;
-use portolan_registry::{RepoPrefix, parse_rule};
+use portolan_registry::{Lifetime, RepoPrefix, parse_rule};
 use portolan_units::{exact, parse};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -102,16 +102,25 @@ pub(crate) struct LifecycleArgs {
     pub(crate) quota: Option<u64>,
     /// Time after its deletion during which an image can be restored from the trash, such as 14d
     #[arg(long, value_name = "TIME", value_parser = restore_window)]
-    pub(crate) restore: Option<Duration>,
+    pub(crate) restore: Option<RestoreWindow>,
     /// Show which settings would change and what new retention rules would delete, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// List all tags that the new retention rules affect [default: list only a sample of them]
     #[arg(long)]
     pub(crate) all: bool,
-    /// Do not ask for a confirmation of new retention rules, or of the end of an inherited protection
+    /// Do not ask for a confirmation of new retention rules, of rules that can delete immutable tags, or of the end of an
+    /// inherited protection
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+/// The value of `--restore`.
+#[derive(Clone, Debug)]
+pub(crate) struct RestoreWindow {
+    pub(crate) length: Duration,
+    /// The argument, whose unit may be ambiguous.
+    pub(crate) text: String,
 }
 
 /// Arguments of `portolan repo usage`.
@@ -135,11 +144,12 @@ pub struct HoldArgs {
     /// Name of the hold
     #[arg(long = "as", value_name = "NAME")]
     pub(crate) name: String,
-    /// Time after which the hold expires, such as 7d [default: the hold lasts until `portolan image release`]
+    /// Time after which the hold expires, such as 7d; with none, it lasts until `portolan image release` [default: an
+    /// existing hold keeps its end; none for a new one]
     #[arg(long = "for", value_name = "TIME", value_parser = hold_length)]
-    pub(crate) length: Option<Duration>,
-    /// Reason for the hold
-    #[arg(long, value_name = "TEXT", default_value = "")]
+    pub(crate) length: Option<Lifetime>,
+    /// Reason for the hold [default: an existing hold keeps its reason]
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(crate) reason: String,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
@@ -223,17 +233,24 @@ pub(crate) fn quota(text: &str) -> Result<u64, String> {
     parse::size(text).map_err(|error| error.to_string())
 }
 
-pub(crate) fn restore_window(text: &str) -> Result<Duration, String> {
-    duration_up_to(LIFECYCLE_MS, text)
+pub(crate) fn restore_window(text: &str) -> Result<RestoreWindow, String> {
+    Ok(RestoreWindow { length: duration_up_to(LIFECYCLE_MS, text)?, text: text.to_owned() })
 }
 
 fn pause_length(text: &str) -> Result<Duration, String> {
     duration_up_to(GC_PAUSE_MS, text)
 }
 
-fn hold_length(text: &str) -> Result<Duration, String> {
+fn hold_length(text: &str) -> Result<Lifetime, String> {
+    if text == "none" {
+        return Ok(Lifetime::Unlimited);
+    }
+
     let length = duration_up_to(LIFECYCLE_MS, text)?;
-    if length.is_zero() { Err("`portolan image release` ends a hold".to_owned()) } else { Ok(length) }
+    if length.is_zero() {
+        return Err("`portolan image release` ends a hold".to_owned());
+    }
+    Ok(Lifetime::Millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// Parses a duration that the node would accept. Its error would name a field of the request instead of the option.

@@ -1,6 +1,6 @@
 //! `portolan image hold`, `holds` and `release`: protection of images from deletion.
 
-use super::formatting::{counted, day, day_and_minute, milliseconds, now_ms, short_digest};
+use super::formatting::{counted, day, day_and_minute, now_ms, short_digest};
 use super::image_query::{ImageQuery, ReferenceHost, check_host, interpret};
 use super::paged_report::read_all;
 use super::terminal::{print_line, print_report, render_table, table};
@@ -67,7 +67,7 @@ pub async fn hold(args: &HoldArgs) -> Result<(), CommandError> {
     let wanted = HoldRequest {
         name: args.name.clone(),
         images: Vec::new(),
-        for_ms: args.length.map(milliseconds),
+        for_ms: args.length.map(Option::<u64>::from),
         reason: args.reason.clone(),
     };
     client.prepare_change().await?;
@@ -190,7 +190,7 @@ async fn hold_digests(
         let denied = part.iter().filter(|digest| held.denied.contains(&digest.to_string()));
         report.denied.extend(denied.flat_map(|digest| digests[*digest].iter().cloned()));
         report.images.extend(held.images);
-        report.until = held.until.or(report.until.take());
+        report.until = held.until.into_iter().chain(report.until.take()).min();
     }
     Ok(names)
 }
@@ -254,7 +254,7 @@ async fn hold_part(
     match client.call(&HOLD_IMAGES, &[("prefix", repo.as_str())]).body(&wanted).await {
         Ok(held) => {
             report.images.extend(held.data.images);
-            report.until = held.data.until.or(report.until.take());
+            report.until = held.data.until.into_iter().chain(report.until.take()).min();
             let missing =
                 targets.iter().filter(|target| held.data.missing.contains(&target.image.reference.to_string()));
             report.missing.extend(missing.map(|target| target.name.clone()));
@@ -349,7 +349,12 @@ mod tests {
     }
 
     fn request() -> HoldRequest {
-        HoldRequest { name: "prod-eu".to_owned(), images: Vec::new(), for_ms: Some(604_800_000), reason: String::new() }
+        HoldRequest {
+            name: "prod-eu".to_owned(),
+            images: Vec::new(),
+            for_ms: Some(Some(604_800_000)),
+            reason: String::new(),
+        }
     }
 
     async fn held(names: &str) -> Result<(Vec<String>, Vec<String>, String), String> {

@@ -92,6 +92,9 @@ pub enum UsageError {
     /// A setting is both set and inherited.
     #[error("the setting {0} cannot be both set and inherited")]
     SetAndInherited(&'static str),
+    /// A new restore window has an ambiguous unit.
+    #[error("--restore {time}: {advice}")]
+    RestoreWindow { time: String, advice: &'static str },
     /// Only one half of the ack policy is known.
     #[error("give --ack-regions and --ack-copies together: this prefix has no value for the other one yet")]
     IncompleteAck,

@@ -144,6 +144,7 @@ async fn send(
     let settings = entered.settings(&before)?;
     let mut parameters = query(prefix).to_vec();
     parameters.extend((!is_final).then_some(("dry_run", "true")));
+    parameters.extend(call.form.get("expire_immutable").map(|_| ("expire_immutable", "true")));
     call.api.call(&SET_LIFECYCLE, &parameters).body(&settings).if_match(&before.digest()).await
 }
 

@@ -142,6 +142,7 @@ fn lifecycle(full: bool) -> (LifecycleReport, LifecycleChange) {
         prefix: prefix(),
         before: settings(!full),
         settings: settings(full),
+        expires_immutable: full,
         plan: full.then(|| retention(full)),
         dry_run: true,
         warnings: vec![text("beware")],

@@ -6,10 +6,11 @@ use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::commands::formatting::{bytes, milliseconds, now_ms, prefix_label};
 use crate::commands::retention::{expiring, render_verdicts};
-use crate::commands::terminal::{Colour, confirm, paint, print_warnings, render_table, table};
+use crate::commands::terminal::{Colour, confirm, paint, print_warnings, render_table, require_confirmation, table};
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_config::config::decode;
 use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::protections::check_minutes;
 use portolan_registry::{
     ImportedRules, LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport, LifecycleSettings,
     RetentionReport, import_rules,
@@ -35,8 +36,8 @@ pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
     args.replace || FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
 }
 
-/// Changes the given settings of a prefix. The user confirms the end of an inherited protection, and on a terminal also
-/// new rules.
+/// Changes the given settings of a prefix. The user confirms the end of an inherited protection, rules that can delete
+/// immutable tags, and on a terminal all new rules.
 ///
 /// # Errors
 /// Fails if the arguments are invalid, the node refuses the change or does not answer, or the user does not confirm it.
@@ -59,6 +60,8 @@ async fn replace(
     let prefix = ("prefix", args.prefix.as_str());
     let current = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
     let LifecycleReport { settings: before, effective, .. } = current.data;
+    check_restore_window(&before, args).map_err(CommandError::Usage)?;
+
     let immutable = args.lifecycle.immutable.as_ref().or(effective.immutable.as_ref()).map(String::as_str);
     let imported = policy.map(|policy| policy.rules(immutable)).transpose()?.unwrap_or_default();
     let after = apply_arguments(before.clone(), args, imported);
@@ -72,21 +75,33 @@ async fn replace(
     // Without any rule, nothing can expire.
     let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
     let shows_rules = has_new_rules && io::stdin().is_terminal();
-    let may_end_protection = !args.prefix.is_empty()
-        && (has_new_rules || after.immutable != before.immutable || after.restore_ms != before.restore_ms);
-    if !args.lifecycle.yes && (shows_rules || may_end_protection) {
-        confirm_preview(&preview.await?.data, shows_rules)?;
+    let may_end_protection = has_new_rules
+        || after.immutable != before.immutable
+        || !args.prefix.is_empty() && after.restore_ms != before.restore_ms;
+    let mut may_expire_immutable = args.lifecycle.yes;
+    if !args.lifecycle.yes && may_end_protection {
+        let change = preview.await?.data;
+        confirm_preview(&change, shows_rules)?;
+        may_expire_immutable = change.expires_immutable;
     }
-    Ok(client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(current.etag).await?)
+
+    let mut parameters = vec![prefix];
+    parameters.extend(may_expire_immutable.then_some(("expire_immutable", "true")));
+    Ok(client.call(&SET_LIFECYCLE, &parameters).body(&after).within(CHANGE_TIMEOUT).if_match(current.etag).await?)
 }
 
 /// Asks at most one question.
 fn confirm_preview(change: &LifecycleChange, shows_rules: bool) -> Result<(), CommandError> {
     if shows_rules {
         eprintln!("{}", render_preview(change, now_ms()));
+    }
+    if shows_rules || change.expires_immutable {
         print_warnings(&change.warnings);
     }
 
+    if change.expires_immutable && change.ended_protections.is_empty() {
+        return require_confirmation("Let the rules delete immutable tags?");
+    }
     if !shows_rules || !change.ended_protections.is_empty() {
         return confirm_ends(&change.ended_protections);
     }
@@ -175,6 +190,15 @@ fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
     FIELDS.iter().find(is_both).map_or(Ok(()), |field| Err(UsageError::SetAndInherited(field.name())))
 }
 
+/// Refuses a time such as `6m`, unless the prefix has it already.
+fn check_restore_window(before: &LifecycleSettings, args: &RepoSetArgs) -> Result<(), UsageError> {
+    match &args.lifecycle.restore {
+        Some(window) if before.restore_ms != Some(milliseconds(window.length)) => check_minutes(&window.text)
+            .map_err(|advice| UsageError::RestoreWindow { time: window.text.clone(), advice }),
+        _ => Ok(()),
+    }
+}
+
 /// The settings of a prefix after a command. Settings that it does not name stay the same, except with `--replace`.
 fn apply_arguments(before: LifecycleSettings, args: &RepoSetArgs, imported: Vec<String>) -> LifecycleSettings {
     let kept = |field: InheritableSetting| !args.replace && !args.inherit.contains(&field);
@@ -189,7 +213,8 @@ fn apply_arguments(before: LifecycleSettings, args: &RepoSetArgs, imported: Vec<
         immutable: immutable.clone().or_else(|| before.immutable.filter(|_| kept(InheritableSetting::Immutable))),
         quota_bytes: quota.or_else(|| before.quota_bytes.filter(|_| kept(InheritableSetting::Quota))),
         restore_ms: restore
-            .map(milliseconds)
+            .as_ref()
+            .map(|window| milliseconds(window.length))
             .or_else(|| before.restore_ms.filter(|_| kept(InheritableSetting::Restore))),
     }
 }

@@ -40,6 +40,7 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     let plan = SettingsPlan::new(&file, &live, args.prune);
     let regions = client.cluster().await?.data.nodes.into_iter().map(|node| node.region).collect();
     PlanChecks { plan: &plan, live: &live, regions, caller: client.user_name().await? }.run(&mut file.problems);
+    plan.check_times(&live.entries, &mut file.problems);
     file.problems.check(path)?;
 
     let mut run = SettingsRun {
@@ -176,13 +177,18 @@ impl SettingsRun {
         let removes = self.plan.removed().any(|(name, _)| name.kind != SettingKind::Import)
             || args.prune && !self.plan.overrides.is_empty();
         let ended = self.plan.ended_protections(&live.entries);
-        let is_risky = removes || !ended.is_empty() || !self.expiring.is_empty() || enforces && !will_enforce;
+        let immutable = self.plan.expired_immutable_tags(&live.entries);
+        let ends_protection = !ended.is_empty() || !immutable.is_empty();
+        let is_risky = removes || ends_protection || !self.expiring.is_empty() || enforces && !will_enforce;
         if args.yes || !is_risky {
             return Ok(());
         }
 
         for (name, protection) in ended {
             eprintln!("{name} ends an inherited protection: {protection}");
+        }
+        for text in immutable {
+            eprintln!("{text}");
         }
         eprintln!(
             "this removes entries, deletes images, ends a protection or opens the cluster; nothing has changed yet"

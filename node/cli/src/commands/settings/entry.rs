@@ -85,6 +85,15 @@ pub(super) fn stored() -> Value {
     json!({ "stored": true })
 }
 
+/// A value that the file may only have if the cluster has it already.
+#[derive(Clone)]
+pub(super) struct AmbiguousTime {
+    pub(super) key: &'static str,
+    /// In its usual spelling.
+    pub(super) value: String,
+    pub(super) advice: &'static str,
+}
+
 /// It has no `Debug`, because of its secrets.
 #[derive(Clone, Default)]
 pub(super) struct SettingEntry {
@@ -98,6 +107,8 @@ pub(super) struct SettingEntry {
     pub(super) origin: Option<String>,
     /// Whether a command or the console has disabled this account of the cluster.
     pub(super) is_disabled_by_hand: bool,
+    /// The rules and restore windows for which the file has a time such as `6m`.
+    pub(super) ambiguous: Vec<AmbiguousTime>,
     /// Where the file has the entry, and each of its keys.
     pub(super) line: usize,
     pub(super) lines: BTreeMap<&'static str, usize>,

@@ -1,7 +1,7 @@
 //! Puts the entries of the file beside those of the cluster.
 
-use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
-use super::file::SettingsDocument;
+use super::entry::{AmbiguousTime, SettingEntries, SettingEntry, SettingKind, SettingName, stored};
+use super::file::{FileProblems, SettingsDocument};
 use super::live::LiveSettings;
 use super::overrides::{WeakeningOverrides, weakening_overrides};
 use super::spellings::requirement_text;
@@ -9,7 +9,7 @@ use crate::cli::{attested, signed_by};
 use crate::commands::formatting::{is_over, now_ms};
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::RequirementSettings;
-use portolan_registry::protections::{EndedProtection, ended_protections};
+use portolan_registry::protections::{EndedProtection, ended_protections, expired_immutable_tags};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::iter::successors;
@@ -98,6 +98,25 @@ impl SettingsPlan {
         ended
     }
 
+    /// Describes the immutable tags that rules can delete only after the file is applied.
+    pub(super) fn expired_immutable_tags(&self, live: &SettingEntries) -> Vec<String> {
+        let names = live.keys().chain(self.target.keys()).filter(|name| name.kind == SettingKind::Prefix);
+        let prefixes: BTreeSet<&RepoPrefix> = names.map(|name| &name.prefix).collect();
+        expired_immutable_tags(prefixes, |one| own_values(live, one), |one| own_values(&self.target, one))
+    }
+
+    /// Refuses a time such as `6m` in a rule or a restore window that the prefix does not have yet.
+    pub(super) fn check_times(&self, live: &SettingEntries, problems: &mut FileProblems) {
+        for (name, entry) in &self.wanted {
+            for AmbiguousTime { key, value, advice } in &entry.ambiguous {
+                let has_value = |old: &SettingEntry| old.text(key).iter().chain(&old.list(key)).any(|one| one == value);
+                if !live.get(name).is_some_and(has_value) {
+                    problems.add_at(name, entry, key, advice);
+                }
+            }
+        }
+    }
+
     /// Whether an account stays disabled although the file does not say so.
     pub(super) fn stays_disabled(&self, name: &SettingName) -> bool {
         self.wanted.get(name).is_some_and(|entry| entry.has("disabled") && !entry.lines.contains_key("disabled"))
@@ -158,5 +177,47 @@ fn shorten_signers(target: &SettingEntries, prefix: &RepoPrefix, gate: &mut Sett
     let (attested, signed_by): (BTreeSet<_>, BTreeSet<_>) = texts.partition(|text| text.contains('='));
     for (key, texts) in [("attested", attested), ("signed_by", signed_by)] {
         gate.values.entry(key).and_modify(|value| *value = json!(texts));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LiveSettings, SettingsDocument, SettingsPlan};
+    use crate::commands::settings::values::{SecretReading, ValueReader};
+    use std::path::Path;
+
+    fn file(text: &str) -> SettingsDocument {
+        let reader = ValueReader { folder: Path::new("/nonexistent"), secrets: SecretReading::Read };
+        SettingsDocument::parse(&format!("version = 1\n{text}"), reader)
+    }
+
+    fn cluster(text: &str) -> LiveSettings {
+        LiveSettings { entries: file(text).entries, ..LiveSettings::default() }
+    }
+
+    #[test]
+    fn only_a_stored_time_may_have_the_unit_m() {
+        for ambiguous in ["prefixes.a.restore = '6m'", "prefixes.a.retention = ['untagged 6m']"] {
+            let clear = ambiguous.replace("6m", "6min");
+            for (before, after, is_valid) in [("", ambiguous, false), ("", &clear, true), (&clear, ambiguous, true)] {
+                let live = cluster(before);
+                let mut wanted = file(after);
+                SettingsPlan::new(&wanted, &live, false).check_times(&live.entries, &mut wanted.problems);
+                assert_eq!(wanted.problems.check(Path::new("file")).is_ok(), is_valid, "{before} -> {after}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_new_combination_of_a_rule_and_immutable_tags_needs_a_confirmation() {
+        let immutable = "prefixes.'a/b'.immutable = 'v*'\n";
+        let rule = "prefixes.a.retention = ['expire * older 9d']\n";
+        let both = format!("{immutable}{rule}");
+
+        for (before, after, count) in [(immutable, rule, 1), (rule, immutable, 1), (&both, &both, 0)] {
+            let live = cluster(before);
+            let plan = SettingsPlan::new(&file(after), &live, false);
+            assert_eq!(plan.expired_immutable_tags(&live.entries).len(), count, "{before} -> {after}");
+        }
     }
 }

@@ -4,7 +4,7 @@ use crate::cli;
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::Platform;
 use portolan_registry::gates::{RequirementSettings, SignerSettings, certificates_pem};
-use portolan_registry::protections::{duration_text, moment_text, size_text};
+use portolan_registry::protections::{duration_text, moment_text, size_text, spell_minutes};
 use portolan_registry::{DownstreamSettings, RepoPrefix, UpstreamSettings, parse_filter, parse_rule, rule_text};
 use portolan_units::parse;
 use portolan_units::time::parse_moment;
@@ -46,7 +46,7 @@ pub(super) fn duration_or_none(text: &str) -> SpelledText {
 }
 
 pub(super) fn restore_window(text: &str) -> SpelledText {
-    cli::restore_window(text).and_then(|_| duration(text))
+    cli::restore_window(text).and_then(|_| duration(text)).map(|time| spell_minutes(&time))
 }
 
 pub(super) fn moment(text: &str) -> SpelledText {

@@ -1,10 +1,11 @@
 //! Reads the value of one key, and follows references. No error repeats a secret.
 
-use super::entry::{SettingEntry, stored};
+use super::entry::{AmbiguousTime, SettingEntry, stored};
 use super::keys::{KeyForm, SettingKey};
 use super::spellings;
 use crate::commands::certificate_file::read_certificates;
 use portolan_config::text_file::read_text_from;
+use portolan_registry::protections::check_minutes;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read};
@@ -44,11 +45,13 @@ impl ValueReader<'_> {
     ) -> Vec<(usize, String)> {
         let (KeyForm::Set(_) | KeyForm::Regions | KeyForm::Rules, Some(items)) = (key.form, value.get_ref().as_array())
         else {
+            entry.ambiguous.extend(ambiguous_time(key, value.get_ref()));
             let read = self.single(key, value.get_ref(), entry).map(|read| key.set(entry, read));
             return Vec::from_iter(read.err().map(|reason| (value.span().start, reason)));
         };
         let (mut texts, mut mistakes) = (Vec::new(), Vec::new());
         for item in items {
+            entry.ambiguous.extend(ambiguous_time(key, item.get_ref()));
             match text_of(item.get_ref()).and_then(|text| key.spell(&text)) {
                 Ok(text) => texts.push(text),
                 Err(reason) => mistakes.push((item.span().start, reason)),
@@ -151,4 +154,10 @@ pub(super) fn text_of(value: &DeValue<'_>) -> Result<String, String> {
         DeValue::Datetime(time) => Ok(time.to_string()),
         other => Err(format!("expected a text in quotation marks, and found the type {}", other.type_str())),
     }
+}
+
+fn ambiguous_time(key: &SettingKey, value: &DeValue<'_>) -> Option<AmbiguousTime> {
+    let text = value.as_str().filter(|_| ["retention", "restore"].contains(&key.name))?;
+    let advice = check_minutes(text).err()?;
+    Some(AmbiguousTime { key: key.name, value: key.spell(text).ok()?, advice })
 }

@@ -8,14 +8,18 @@
 //! - `rule`: the kinds of weakening. `retention`: the one for retention rules.
 //! - [`keys`]: the rule of each key.
 //! - `inherited`: the weakenings that need a role on a shorter prefix.
+//! - `minutes`: times that people mistake for months.
 
 mod inherited;
 pub mod keys;
+mod minutes;
 mod retention;
 mod rule;
 mod values;
 
 pub use inherited::{EndedProtection, ended_protections};
+pub use minutes::{check_minutes, spell_minutes};
+pub use retention::expired_immutable_tags;
 pub use rule::ProtectedKey;
 pub use values::{SettingValues, duration_text, moment_text, size_text};
 

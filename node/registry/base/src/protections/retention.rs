@@ -1,7 +1,9 @@
 //! Finds what new retention rules can delete sooner than the old ones, whichever images exist.
 
 use super::values::{SettingValues, amount};
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::tag_pattern::{TagPattern, example_tags};
+use serde_json::Value;
 
 const WHOLE_IMAGES: &str = "keep whole images";
 const NAMED_TAGS: usize = 3;
@@ -79,6 +81,65 @@ pub(super) fn ends_keep_rule(earlier: &[SettingValues], new: &SettingValues) -> 
     })
 }
 
+/// Describes each of the prefixes in which a change lets an `expire` rule delete immutable tags that this rule could not
+/// delete before. Such a change needs a confirmation. `before` and `after` return the own values of a prefix.
+pub fn expired_immutable_tags<'p>(
+    prefixes: impl IntoIterator<Item = &'p RepoPrefix>,
+    before: impl Fn(&RepoPrefix) -> Option<Value>,
+    after: impl Fn(&RepoPrefix) -> Option<Value>,
+) -> Vec<String> {
+    let has_either = |own: &Value| !own["retention"].is_null() || !own["immutable"].is_null();
+
+    let mut found = Vec::new();
+    for prefix in prefixes {
+        // Otherwise the result would repeat that of a shorter prefix.
+        if !before(prefix).iter().chain(&after(prefix)).any(has_either) {
+            continue;
+        }
+
+        let old = SettingValues::without_defaults(prefix, &before);
+        let new = SettingValues::without_defaults(prefix, &after);
+        if expires_further_immutable_tags(&old, &new) {
+            let place = prefix.as_argument();
+            let tags = new.shown("immutable");
+            found.push(format!(
+                "the rules can delete immutable tags of {place}; to keep them, add \"keep {tags} always\""
+            ));
+        }
+    }
+    found
+}
+
+fn expires_further_immutable_tags(old: &SettingValues, new: &SettingValues) -> bool {
+    let immutable = |values: &SettingValues| TagPattern::parse(values.get("immutable").as_str()?).ok();
+    let Some(tags) = immutable(new) else { return false };
+    let old_tags = immutable(old);
+    let before = RuleList::of(old);
+    let after = RuleList::of(new);
+    if old_tags.as_ref() == Some(&tags) && before.rules == after.rules {
+        return false;
+    }
+
+    let kept_before = before.always_kept();
+    let kept_after = after.always_kept();
+    let is_exposed = |tag: &str, immutable: Option<&TagPattern>, kept: &[&TagPattern]| {
+        immutable.is_some_and(|tags| tags.selects(tag)) && !kept.iter().any(|kept| kept.selects(tag))
+    };
+
+    after.rules.iter().filter(|rule| !rule.keeps).any(|rule| {
+        let kept = kept_before.iter().chain(&kept_after).copied();
+        let Some(examples) = example_tags([&rule.tags, &tags].into_iter().chain(&old_tags).chain(kept)) else {
+            return !kept_after.contains(&&tags);
+        };
+
+        let is_old = before.rules.contains(rule);
+        examples.iter().filter(|tag| rule.tags.selects(tag)).any(|tag| {
+            let was_exposed = is_old && is_exposed(tag, old_tags.as_ref(), &kept_before);
+            !was_exposed && is_exposed(tag, Some(&tags), &kept_after)
+        })
+    })
+}
+
 /// The retention rules that apply to a prefix.
 struct RuleList<'t> {
     rules: Vec<TagRule<'t>>,
@@ -90,6 +151,10 @@ impl<'t> RuleList<'t> {
         let texts = values.items("retention");
         let rules = texts.iter().copied().filter_map(TagRule::split).collect();
         Self { rules, keeps_whole_images: texts.contains(&WHOLE_IMAGES) }
+    }
+
+    fn always_kept(&self) -> Vec<&TagPattern> {
+        self.rules.iter().filter(|rule| rule.measure == "always").map(|rule| &rule.tags).collect()
     }
 
     fn expires(&self) -> bool {
@@ -137,4 +202,62 @@ fn is_deleted_sooner(tag: &str, old: &[TagRule<'_>], new: &[TagRule<'_>]) -> boo
     };
     let still_applies = |old: &&TagRule<'_>| new_keeps.iter().any(|new| new.keeps_all_of(old));
     !(new_expiries.iter().all(is_no_earlier) && old_keeps.iter().all(still_applies))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{RepoPrefix, expired_immutable_tags};
+    use serde_json::{Value, json};
+
+    /// Both values have the settings by prefix.
+    fn expired(before: &Value, after: &Value) -> Vec<String> {
+        let prefixes = ["team", "team/app"].map(|text| RepoPrefix::parse(text).unwrap());
+        expired_immutable_tags(
+            &prefixes,
+            |one| before.get(one.as_str()).cloned(),
+            |one| after.get(one.as_str()).cloned(),
+        )
+    }
+
+    #[test]
+    fn rules_that_reach_immutable_tags_are_found_whichever_setting_comes_last() {
+        let immutable = json!({ "immutable": "v*,!v*-rc" });
+        let text = "the rules can delete immutable tags of team/app; to keep them, add \"keep v*,!v*-rc always\"";
+
+        for (rules, is_found) in [
+            ("expire *,!main older 1d", true),
+            ("expire *-slim older 1d; keep v1* always", true),
+            ("expire *-rc,pr-* older 1d", false),
+            ("expire * older 1d; keep v* always", false),
+        ] {
+            let retention = json!({ "retention": Vec::from_iter(rules.split("; ")) });
+            for [team, app] in [[&immutable, &retention], [&retention, &immutable]] {
+                let after = json!({ "team": team, "team/app": app });
+                for before in [json!({ "team": team }), json!({ "team/app": app })] {
+                    assert_eq!(expired(&before, &after), Vec::from_iter(is_found.then_some(text)), "{rules}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_stored_combination_stays_until_it_reaches_further_tags() {
+        let settings = |immutable: &str, rules: &str| {
+            let retention = Vec::from_iter(rules.split("; "));
+            json!({ "team": { "immutable": immutable, "retention": retention } })
+        };
+        let before = settings("v*", "expire * unused 90d; keep v1* always");
+
+        for (immutable, rules, count) in [
+            ("v*", "expire * unused 90d; keep v1* always", 0),
+            ("v*", "expire * unused 90d; keep v1* always; expire pr-* older 1d; untagged 7d", 0),
+            ("v2*", "expire * unused 90d; keep v1* always", 0),
+            ("v*,stable", "expire * unused 90d; keep v1* always", 1),
+            ("v*", "expire * unused 90d", 1),
+            ("v*", "expire * unused 9d; keep v1* always", 1),
+        ] {
+            assert_eq!(expired(&before, &settings(immutable, rules)).len(), count, "{immutable} {rules}");
+        }
+    }
 }

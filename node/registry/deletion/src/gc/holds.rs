@@ -19,7 +19,7 @@ use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{LongReads, StateReader, StateServices, refused};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
@@ -32,6 +32,9 @@ const PAGE: usize = 1_000;
 
 /// Place in the list: the repository, the digest of the image, and the name of the hold.
 type HoldPosition = (RepoName, Digest, String);
+
+/// Images by the end and the reason that their hold gets.
+type HoldGroups = BTreeMap<(Option<u64>, String), Vec<Digest>>;
 
 /// Protection of images from deletion.
 pub struct ImageHolds {
@@ -75,7 +78,7 @@ impl ImageHolds {
     /// # Errors
     /// `Deletion` (the request is invalid, or the upgrade is not finished), `NotConfirmed`, `NoQuorum`.
     pub async fn hold(&self, repo: &RepoName, request: &HoldRequest, by: &str) -> Result<HoldReport, RegistryError> {
-        check(&request.name, request.for_ms, &request.reason)?;
+        check(&request.name, request.for_ms.flatten(), &request.reason)?;
         let (state, wanted, from) = (self.reader.linearizable().await?, request.images.clone(), repo.clone());
         let find = move || {
             state.read(|view| Ok::<_, ViewError>((find_images(view, &from, &wanted)?, query::repo(view, &from)?)))
@@ -99,7 +102,7 @@ impl ImageHolds {
         readable: Vec<RepoPrefix>,
         may_hold: impl Fn(&RepoName) -> Result<bool, RegistryError> + Send + 'static,
     ) -> Result<HoldReport, RegistryError> {
-        check(&request.name, request.for_ms, &request.reason)?;
+        check(&request.name, request.for_ms.flatten(), &request.reason)?;
         let wanted: BTreeSet<Digest> = request.images.iter().filter_map(|text| text.parse().ok()).collect();
         let state = self.reader.linearizable().await?;
         let find = move || {
@@ -116,7 +119,7 @@ impl ImageHolds {
         let mut images = Vec::new();
         let mut until = None;
         for (repo, digests) in repos {
-            until = self.hold_all(&repo, &digests, request, by).await?;
+            until = self.hold_all(&repo, &digests, request, by).await?.into_iter().chain(until).min();
             images.extend(digests.iter().map(|digest| format!("{repo}@{digest}")));
         }
         let unknown = request.images.iter().filter(|text| !text.parse().is_ok_and(|digest| known.contains(&digest)));
@@ -130,7 +133,7 @@ impl ImageHolds {
         })
     }
 
-    /// Holds manifests of a repository, and returns the end of the hold.
+    /// Holds manifests of a repository, and returns the earliest end of their holds.
     async fn hold_all(
         &self,
         repo: &RepoName,
@@ -141,15 +144,56 @@ impl ImageHolds {
         if digests.is_empty() {
             return Ok(None);
         }
+
         let HoldRequest { name, for_ms, reason, .. } = request;
-        let until_ms = for_ms.map(|for_ms| self.writer.end_ms(for_ms, LIFECYCLE_MS));
-        let hold = HoldRow { until_ms, by: by.to_owned(), reason: reason.clone(), at_ms: self.writer.now_ms() };
-        for digests in digests.chunks(HOLDS_PER_COMMAND) {
-            let (repo, digests) = (repo.clone(), digests.to_vec());
-            self.change(DeletionCommand::Hold { repo, digests, name: name.clone(), hold: hold.clone() }).await?;
+        let now_ms = self.writer.now_ms();
+        let wanted_end = for_ms.map(|for_ms| for_ms.map(|for_ms| self.writer.end_ms(for_ms, LIFECYCLE_MS)));
+
+        let mut groups = HoldGroups::new();
+        for (digest, current) in self.current_holds(repo, digests, name).await? {
+            let until_ms = wanted_end.unwrap_or_else(|| current.as_ref().and_then(|hold| hold.until_ms));
+            let reason = current.filter(|_| reason.is_empty()).map_or_else(|| reason.clone(), |hold| hold.reason);
+            groups.entry((until_ms, reason)).or_default().push(digest);
+        }
+        let earliest_ms = groups.keys().filter_map(|(until_ms, _)| *until_ms).min();
+
+        for ((until_ms, reason), digests) in groups {
+            let hold = HoldRow { until_ms, by: by.to_owned(), reason, at_ms: now_ms };
+            for part in digests.chunks(HOLDS_PER_COMMAND) {
+                let digests = part.to_vec();
+                let repo = repo.clone();
+                self.change(DeletionCommand::Hold { repo, digests, name: name.clone(), hold: hold.clone() }).await?;
+            }
         }
         tracing::info!(%repo, name, by, images = digests.len(), "images are held");
-        Ok(until_ms.map(rfc3339))
+        Ok(earliest_ms.map(rfc3339))
+    }
+
+    /// Returns each manifest with its hold of this name, unless that has expired. The caller has confirmed the state.
+    async fn current_holds(
+        &self,
+        repo: &RepoName,
+        digests: &[Digest],
+        name: &str,
+    ) -> Result<Vec<(Digest, Option<HoldRow>)>, RegistryError> {
+        let state = self.reader.local();
+        let now_ms = self.writer.now_ms();
+        let repo = repo.clone();
+        let digests = digests.to_vec();
+        let name = name.to_owned();
+
+        let read = move |view: &dyn View| {
+            let id = query::repo(view, &repo)?.map(|row| row.id);
+            let now_ms = deletion::protection_time_ms(view, now_ms)?;
+            let mut found = Vec::new();
+            for digest in digests {
+                let holds = id.map(|repo| deletion::holds(view, &ManifestPlace { repo, digest })).transpose()?;
+                let own = holds.into_iter().flatten().find(|(known, hold)| *known == name && hold.protects_at(now_ms));
+                found.push((digest, own.map(|(_, hold)| hold)));
+            }
+            Ok::<_, ViewError>(found)
+        };
+        Ok(outcome(spawn_blocking(move || state.read(read))).await??)
     }
 
     /// Ends a hold on an image.

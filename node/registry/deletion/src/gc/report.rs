@@ -366,16 +366,23 @@ pub struct SharedBlob {
 #[serde(deny_unknown_fields)]
 #[schemars(extend("example" = { "name": "prod-eu", "images": ["v2.4.1"], "for_ms": 604800000 }))]
 pub struct HoldRequest {
-    /// Name of the hold. A hold with this name on the same image is replaced.
+    /// Name of the hold. A hold with this name on the same image is changed.
     pub name: String,
     /// Tags or digests of the images.
     pub images: Vec<String>,
-    /// Length of the hold in milliseconds. Absent or `null`: until a client ends it.
-    #[serde(default)]
-    pub for_ms: Option<u64>,
-    /// Reason for the hold.
+    /// Length of the hold in milliseconds. `null`: until a client ends it. Absent: an existing hold keeps its end, and a
+    /// new one lasts until a client ends it.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<u64>")]
+    pub for_ms: Option<Option<u64>>,
+    /// Reason for the hold. Absent or empty: an existing hold keeps its reason.
     #[serde(default)]
     pub reason: String,
+}
+
+/// Distinguishes `null` from an absent field.
+fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Option<u64>>, D::Error> {
+    Option::<u64>::deserialize(deserializer).map(Some)
 }
 
 /// Holds on images.
@@ -433,7 +440,7 @@ pub struct HoldReport {
     /// Those of the unknown ones that belong to this registry, but that the client may not hold.
     #[serde(default)]
     pub denied: Vec<String>,
-    /// End of the hold; `null` if only a client ends it, or if it has ended.
+    /// Earliest end of the holds; `null` if only a client ends them, or if they have ended.
     #[schemars(extend("format" = "date-time"))]
     pub until: Option<String>,
 }

@@ -18,7 +18,9 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{LifecycleRow, RetentionRule};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{DeletionError, RegistryError};
-use portolan_registry_base::protections::{EndedProtection, ended_protections, prefix_warnings};
+use portolan_registry_base::protections::{
+    EndedProtection, check_minutes, ended_protections, expired_immutable_tags, prefix_warnings,
+};
 use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateServices, StateWriter, refused};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +40,7 @@ struct SettingsPreview {
     before: LifecycleRow,
     inherited: BTreeMap<String, LifecycleSettings>,
     ended_protections: Vec<EndedProtection>,
+    expires_immutable: bool,
     plan: Option<RetentionReport>,
     warnings: Vec<String>,
 }
@@ -113,6 +116,31 @@ impl LifecycleAdmin {
         Ok(ended(&state.read(|view| Lifecycles::around(view, prefix))?, prefix, &row))
     }
 
+    /// Refuses settings with which rules can delete further immutable tags. Command lines of the previous version cannot
+    /// confirm that, so the check begins with the finish of the upgrade.
+    ///
+    /// # Errors
+    /// `Deletion` for such settings, and for invalid ones; `NotConfirmed`.
+    pub async fn check_immutable_tags(
+        &self,
+        prefix: &RepoPrefix,
+        settings: &LifecycleSettings,
+    ) -> Result<(), RegistryError> {
+        let row = parsed_settings(settings)?;
+        let state = self.reader.linearizable().await?;
+        if state.read(level)? < GUARDED_PROTECTIONS {
+            return Ok(());
+        }
+
+        let prefix = prefix.clone();
+        let read = move |view: &dyn View| Lifecycles::around(view, &prefix).map(|all| expired(&all, &prefix, &row));
+        let found = self.long_reads.run(move || state.read(read)).await??;
+        let Some(first) = found.first() else { return Ok(()) };
+
+        let reason = format!("{first}, or confirm their deletion with expire_immutable=true");
+        Err(DeletionError::Invalid { what: "settings", reason }.into())
+    }
+
     /// Replaces the settings of a prefix. New rules are evaluated first. With `is_dry_run`, it changes nothing. With
     /// `has_all`, it lists all tags.
     ///
@@ -155,15 +183,16 @@ impl LifecycleAdmin {
             let row = row.clone();
             move || view.read(|view| preview(view, &prefix, &row, has_all))
         };
-        let SettingsPreview { before: own, inherited, ended_protections, plan, mut warnings } =
+        let SettingsPreview { before: own, inherited, ended_protections, expires_immutable, plan, mut warnings } =
             self.long_reads.run(read).await??;
         let has_new_quota = own.quota_bytes != row.quota_bytes;
         let before = shown_settings(&own);
-        warnings.extend(surprises::of_minutes(&before, &settings));
-        let settings = shown_settings(&row);
         if expected.is_some_and(|expected| *expected != before) {
             return Err(DeletionError::SettingsChanged.into());
         }
+        check_new_rules(&own, &settings)?;
+
+        let settings = shown_settings(&row);
         if !is_dry_run {
             // The evaluation of the rules takes time, in which another client may change the settings.
             self.propose(prefix, row, expected.map(|_| own)).await?;
@@ -178,6 +207,7 @@ impl LifecycleAdmin {
             settings,
             inherited,
             ended_protections,
+            expires_immutable,
             plan,
             dry_run: is_dry_run,
             warnings,
@@ -231,11 +261,40 @@ fn preview(
     let mut warnings = prefix_warnings(prefix, &around.collect(), &shown_settings(row).values());
     warnings.extend(surprises::of_patterns(&before, row));
     warnings.extend(surprises::of_rules(&after.below(prefix)));
-    warnings.extend(surprises::of_immutable_tags(prefix, &lifecycles, &after));
+
+    let expired_tags = expired(&lifecycles, prefix, row);
+    let expires_immutable = !expired_tags.is_empty();
+    warnings.extend(expired_tags);
 
     let above = lifecycles.iter().filter(|(other, _)| *other != prefix && other.contains(prefix));
     let inherited = above.map(|(other, row)| (other.to_string(), shown_settings(row))).collect();
-    Ok(SettingsPreview { before, inherited, ended_protections: ended(&lifecycles, prefix, row), plan, warnings })
+    let ended_protections = ended(&lifecycles, prefix, row);
+    Ok(SettingsPreview { before, inherited, ended_protections, expires_immutable, plan, warnings })
+}
+
+/// Refuses a time such as `6m` in a rule that the prefix does not have yet.
+fn check_new_rules(stored: &LifecycleRow, typed: &LifecycleSettings) -> Result<(), DeletionError> {
+    for text in typed.retention.iter().flatten() {
+        let rule = parse_rule(text)?;
+        if !stored.retention.iter().flatten().any(|known| *known == rule) {
+            check_minutes(text).map_err(|advice| invalid("retention", text, advice))?;
+        }
+    }
+    Ok(())
+}
+
+/// Describes the immutable tags that rules can delete only after a change of a prefix. A longer prefix may have one of
+/// the two settings, and inherit the other.
+fn expired(lifecycles: &Lifecycles, prefix: &RepoPrefix, row: &LifecycleRow) -> Vec<String> {
+    let stored = BTreeMap::from_iter(lifecycles.iter().map(|(one, own)| (one.clone(), shown_settings(own).values())));
+    let longer = stored.keys().filter(|one| *one != prefix && prefix.contains(one));
+    let changed = shown_settings(row).values();
+
+    expired_immutable_tags(
+        [prefix].into_iter().chain(longer),
+        |one| stored.get(one).cloned(),
+        |one| if one == prefix { Some(changed.clone()) } else { stored.get(one).cloned() },
+    )
 }
 
 /// The inherited protections that new settings of a prefix end.
@@ -315,7 +374,7 @@ fn parsed_settings(settings: &LifecycleSettings) -> Result<LifecycleRow, Deletio
 mod tests {
     use super::{
         LIFECYCLE_MS, LifecycleOrigin, LifecycleRow, LifecycleSettings, Lifecycles, RETENTION_RULES, RepoPrefix,
-        origin, parsed_settings, shown_settings,
+        check_new_rules, origin, parsed_settings, shown_settings,
     };
 
     fn texts(rules: &[&str]) -> Vec<String> {
@@ -351,6 +410,20 @@ mod tests {
             ..LifecycleOrigin::default()
         };
         assert_eq!(origin(&lifecycles, &prefix("team/app")), expected);
+    }
+
+    #[test]
+    fn only_a_stored_rule_may_have_the_unit_m() {
+        let typed = LifecycleSettings { retention: Some(texts(&["untagged 6m"])), ..LifecycleSettings::default() };
+        let error = check_new_rules(&LifecycleRow::default(), &typed).unwrap_err().to_string();
+        assert!(error.starts_with("invalid retention: \"untagged 6m\": m could mean"), "{error}");
+
+        let stored = parsed_settings(&typed).unwrap();
+        check_new_rules(&stored, &typed).unwrap();
+
+        let shown = shown_settings(&stored);
+        check_new_rules(&LifecycleRow::default(), &shown).unwrap();
+        assert_eq!(shown.digest(), typed.digest());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use portolan_meta::codec::encode;
 use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES, TAG_PATTERN_BYTES};
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
-use portolan_registry_base::protections::{EndedProtection, duration_text, size_text};
+use portolan_registry_base::protections::{EndedProtection, duration_text, size_text, spell_minutes};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,10 +38,15 @@ pub struct LifecyclePrefixes {
 }
 
 impl LifecycleSettings {
-    /// Identifies these settings in the condition of a change.
+    /// Identifies these settings in the condition of a change. Clients compute it too, so it is the same for the units
+    /// `m` and `min`.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        Digest::sha256_of(&encode(self))
+        let mut settings = self.clone();
+        for rule in settings.retention.iter_mut().flatten().filter(|rule| rule.ends_with("min")) {
+            rule.truncate(rule.len() - "in".len());
+        }
+        Digest::sha256_of(&encode(&settings))
     }
 
     /// These settings with the keys and spellings of the settings file.
@@ -52,7 +57,7 @@ impl LifecycleSettings {
             "retention": retention,
             "immutable": immutable,
             "quota": quota_bytes.map(size_text),
-            "restore": restore_ms.map(duration_text),
+            "restore": restore_ms.map(|ms| spell_minutes(&duration_text(ms))),
         })
     }
 }
@@ -107,6 +112,10 @@ pub struct LifecycleChange {
     /// The protections of shorter prefixes that the change ends for this prefix.
     #[serde(default)]
     pub ended_protections: Vec<EndedProtection>,
+    /// Whether rules can delete further immutable tags afterwards. `warnings` names them. Such a change needs the
+    /// parameter `expire_immutable`.
+    #[serde(default)]
+    pub expires_immutable: bool,
     /// What the new retention rules delete; `null` if the rules stay the same.
     pub plan: Option<RetentionReport>,
     /// Whether nothing was changed.

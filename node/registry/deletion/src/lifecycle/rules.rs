@@ -6,7 +6,8 @@ use portolan_meta::row::{RetentionAge, RetentionKeep, RetentionRule};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::Tag;
 use portolan_registry_base::error::DeletionError;
-use portolan_units::{exact, parse};
+use portolan_registry_base::protections::{duration_text, spell_minutes};
+use portolan_units::parse;
 
 /// Number of characters of an invalid text that an error repeats.
 const SHOWN_CHARACTERS: usize = 100;
@@ -58,7 +59,7 @@ pub(super) fn parse_immutable(text: &str) -> Result<TagPattern, DeletionError> {
 /// Returns the text of a rule, which [`parse_rule`] accepts.
 #[must_use]
 pub fn rule_text(rule: &RetentionRule) -> String {
-    let time = |ms: &u64| exact::without_spaces(&exact::milliseconds(*ms));
+    let time = |ms: &u64| spell_minutes(&duration_text(*ms));
     match rule {
         RetentionRule::Expire { tags, after: RetentionAge::Older, ms } => format!("expire {tags} older {}", time(ms)),
         RetentionRule::Expire { tags, after: RetentionAge::Unused, ms } => format!("expire {tags} unused {}", time(ms)),
@@ -149,7 +150,7 @@ mod tests {
             ("untagged 36h", None),
             ("untagged 500ms", None),
             ("  expire  pr-*   older  2 weeks ", Some("expire pr-* older 14d")),
-            ("untagged 1h30m", Some("untagged 90m")),
+            ("untagged 1h30m", Some("untagged 90min")),
             ("untagged 24h", Some("untagged 1d")),
             ("expire * older 3650 days", Some("expire * older 3650d")),
         ] {

@@ -33,10 +33,14 @@ pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
 }
 
 async fn hold(call: &PageCall, image: &ShownImage) -> Result<Html, PageRefusal> {
+    let for_ms = match call.entered("for") {
+        "none" => Some(None),
+        _ => duration(call, "for", "Ends after")?.map(Some),
+    };
     let wanted = HoldRequest {
         name: required(call, "name", "Name")?.to_owned(),
         images: vec![image.digest.to_string()],
-        for_ms: duration(call, "for", "Ends after")?,
+        for_ms,
         reason: call.entered("reason").to_owned(),
     };
     let is_own = |hold: &ActiveHold| call.identity.principal().is_some_and(|own| *own.name == *hold.by);
@@ -71,9 +75,9 @@ async fn page(call: &PageCall, image: &ShownImage, outcome: &FormOutcome) -> Res
     let own = outcome.of_form(call, "hold");
     let fields = html! {
         (hidden("change", "hold"))
-        (field("Name", "name", own.value(call, "name"), "Such as prod-eu. It replaces your hold with the same name."))
-        (field("Reason", "reason", own.value(call, "reason"), ""))
-        (field("Ends after", "for", own.value(call, "for"), "Such as 30d. Empty: it lasts until it is released."))
+        (field("Name", "name", own.value(call, "name"), "Such as prod-eu. Repeat a name to change your hold."))
+        (field("Reason", "reason", own.value(call, "reason"), "Empty: an existing hold keeps its reason."))
+        (field("Ends after", "for", own.value(call, "for"), "Such as 30d, or none. Empty: unchanged, or none."))
         (submit("Hold the image"))
     };
     let content = html! {

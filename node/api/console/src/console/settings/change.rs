@@ -17,10 +17,12 @@ const MAX_LISTED: usize = 40;
 /// The effect of settings that do not apply yet, with the button that saves them.
 pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms: u64) -> Html {
     let address = format!("{SETTINGS}{}", change.prefix);
+    let ends_protection = change.expires_immutable || !change.ended_protections.is_empty();
     let save = html! {
         (entered.hidden())
         (hidden("step", "save"))
-        (submit(if change.ended_protections.is_empty() { "Save the settings" } else { "Save, and end the protection" }))
+        @if change.expires_immutable { (hidden("expire_immutable", "true")) }
+        (submit(if ends_protection { "Save, and end the protection" } else { "Save the settings" }))
     };
     html! {
         @for ended in &change.ended_protections {

@@ -7,6 +7,7 @@ use http::StatusCode;
 use maud::{Html, html};
 use portolan_api::query::Query;
 use portolan_registry::LifecycleSettings;
+use portolan_registry::protections::{check_minutes, spell_minutes};
 use portolan_units::{exact, parse};
 use std::fmt::Display;
 
@@ -51,7 +52,7 @@ impl LifecycleForm {
             has_no_rules: retention.as_ref().is_some_and(Vec::is_empty),
             immutable: immutable.clone().unwrap_or_default(),
             quota: has_quota.then(|| quota_bytes.map(quota_text).unwrap_or_default()),
-            restore: restore_ms.map(exact::milliseconds).unwrap_or_default(),
+            restore: restore_ms.map(|ms| spell_minutes(&exact::milliseconds(ms))).unwrap_or_default(),
             before: Some(settings.clone()),
         }
     }
@@ -101,7 +102,13 @@ impl LifecycleForm {
         if self.has_no_rules && !rules.is_empty() {
             return Err(invalid("rules", "remove the rules, or uncheck \"No rules\""));
         }
-        let restore = || parse::milliseconds(&self.restore).map_err(|error| invalid("restore window", error));
+        let restore = || {
+            let ms = parse::milliseconds(&self.restore).map_err(|error| invalid("restore window", error))?;
+            if own.restore_ms != Some(ms) {
+                check_minutes(&self.restore).map_err(|advice| invalid("restore window", advice))?;
+            }
+            Ok::<_, PageRefusal>(ms)
+        };
         Ok(LifecycleSettings {
             retention: (self.has_no_rules || !rules.is_empty()).then_some(rules),
             immutable: Some(self.immutable.clone()).filter(|tags| !tags.is_empty()),
@@ -235,6 +242,7 @@ mod tests {
             ("quota=many", "invalid quota: expected a size"),
             ("restore=soon", "invalid restore window: expected a duration"),
             ("restore=1M", "invalid restore window: expected a duration"),
+            ("restore=6m", "invalid restore window: m could mean minutes or months"),
             ("retention=untagged+1d&no_rules=yes", "invalid rules: remove the rules"),
             ("before=sha256:00", "invalid form: open the page again"),
         ] {

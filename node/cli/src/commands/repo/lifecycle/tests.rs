@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-use super::{PolicyFile, apply_arguments, check, is_addressed, render_change, render_preview};
+use super::{PolicyFile, apply_arguments, check, check_restore_window, is_addressed, render_change, render_preview};
 use crate::cli::{Cli, CliCommand, RepoCommand, RepoSetArgs};
 use crate::commands::retention::tests::{NOW_MS, report};
 use clap::Parser;
@@ -62,6 +62,14 @@ fn contradictory_commands_are_refused() {
 }
 
 #[test]
+fn a_new_restore_window_needs_an_unambiguous_unit() {
+    for (stored_ms, time, is_valid) in [(1, "6m", false), (1, "6min", true), (360_000, "6m", true)] {
+        let checked = check_restore_window(&settings(json!({"restore_ms": stored_ms})), &args(&["--restore", time]));
+        assert_eq!(checked.is_ok(), is_valid, "{stored_ms} {time}");
+    }
+}
+
+#[test]
 fn rules_are_read_from_files_in_all_common_encodings() {
     let policy = |days: u32| {
         let selection = json!({"tagStatus": "untagged", "countType": "sinceImagePushed", "countNumber": days});
@@ -99,6 +107,7 @@ fn change(plan: Option<RetentionReport>, dry_run: bool) -> LifecycleChange {
         settings: settings(json!({"retention": ["untagged 7d"], "quota_bytes": 1_000_000_000})),
         inherited: [("team".to_owned(), settings(json!({"retention": ["untagged 9d"]})))].into(),
         ended_protections: Vec::new(),
+        expires_immutable: false,
         plan,
         dry_run,
         warnings: vec!["beware".to_owned()],
