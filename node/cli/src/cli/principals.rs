@@ -8,6 +8,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// Which limits a secret keeps that replaces others.
+const KEPT_LIMITS_HELP: &str = "\
+`portolan robot rotate` keeps the lifetime and the networks of the primary secret, even if that secret has expired or
+was revoked. So does `portolan secret add` for a robot without secrets. The primary secret is the one from the creation
+of the robot or from its last rotation. If you have added secrets since then, the new secret gets the longest of their
+limited lifetimes, and the newest networks.";
+
 /// Where the passwords come from if standard input has two of them.
 const NEW_PASSWORD_HELP: &str = "\
 With --password-stdin, the command reads the password for NAME from standard input. If you also give --user to
@@ -191,6 +198,7 @@ pub struct RobotSetArgs {
 
 /// Arguments of `portolan robot rotate`.
 #[derive(Debug, Args)]
+#[command(after_help = KEPT_LIMITS_HELP)]
 pub struct RobotRotateArgs {
     /// Name of the robot
     #[arg(value_name = "NAME", value_parser = principal)]
@@ -198,11 +206,11 @@ pub struct RobotRotateArgs {
     /// Time for which the old secrets remain valid, such as 12h or 7d [default: they expire immediately]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) overlap: Option<Duration>,
-    /// Lifetime of the new secret, such as 12h or 90d, or none [default: the lifetime of the newest old secret]
+    /// Lifetime of the new secret, such as 12h or 90d, or none [default: the lifetime of the primary secret]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     pub(crate) ttl: Option<Lifetime>,
     /// Accept the new secret only from clients in these networks, such as 10.0.0.0/8 [default: the networks of the
-    /// newest old secret]
+    /// primary secret]
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     pub(crate) networks: Vec<SourceNetwork>,
     #[command(flatten)]
@@ -270,6 +278,7 @@ pub enum SecretCommand {
 
 /// Arguments of `portolan secret add`.
 #[derive(Debug, Args)]
+#[command(after_help = KEPT_LIMITS_HELP)]
 pub struct SecretAddArgs {
     /// User or robot that gets the secret [default: you]
     #[arg(value_name = "PRINCIPAL", value_parser = principal)]
@@ -277,10 +286,12 @@ pub struct SecretAddArgs {
     /// Note on the purpose of the secret
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
-    /// Lifetime of the secret, such as 12h or 90d, or none [default: it expires only if your own role does]
+    /// Lifetime of the secret, such as 12h or 90d, or none [default: it expires only if your own role does; for a
+    /// robot without secrets, the lifetime of its primary secret]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     pub(crate) ttl: Option<Lifetime>,
-    /// Accept the secret only from clients in these networks, such as 10.0.0.0/8,2001:db8::/32 [default: any network]
+    /// Accept the secret only from clients in these networks, such as 10.0.0.0/8,2001:db8::/32 [default: any network;
+    /// for a robot without secrets, the networks of its primary secret]
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     pub(crate) networks: Vec<SourceNetwork>,
     #[command(flatten)]
