@@ -19,7 +19,7 @@ pub(crate) mod typed_text;
 
 pub(crate) use call::AdminCall;
 pub use parameter::{ApiParameter, ParameterKind, ParameterPlace};
-pub use reply::{AgedReply, EndpointReply, RevisedReply, StreamReply, TaggedReply};
+pub use reply::{AgedReply, AgedTaggedReply, EndpointReply, RevisedReply, StreamReply, TaggedReply};
 pub use route::{AdminRight, AdminRoute, ApiRefusal};
 pub(crate) use subject::one_of;
 pub use subject::{EndpointSubject, OptionalPrefix, SubjectScope};

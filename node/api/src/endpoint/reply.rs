@@ -61,6 +61,22 @@ impl<T: Serialize + JsonSchema> EndpointReply for AgedReply<T> {
     }
 }
 
+/// An [`AgedReply`] to which the handler may have added an `ETag`.
+pub struct AgedTaggedReply<T>(pub(crate) AgedReply<T>);
+
+impl<T: Serialize + JsonSchema> EndpointReply for AgedTaggedReply<T> {
+    type Report = T;
+    const HEADERS: &'static [&'static str] = &["Warning", "Age", "OptionalETag"];
+
+    fn into_response(self) -> Response<Body> {
+        self.0.into_response()
+    }
+
+    fn content(schemas: &mut SchemaGenerator) -> Value {
+        AgedReply::<T>::content(schemas)
+    }
+}
+
 /// A report with an `ETag`. It identifies only the settings that a change replaces.
 pub struct TaggedReply<T>(pub(crate) Digest, pub(crate) T);
 

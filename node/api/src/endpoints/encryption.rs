@@ -3,7 +3,8 @@
 use super::shared::{BAD_ACCESS, DRY_RUN, IF_MATCH, SETTINGS_CHANGED, UPGRADE_FIRST};
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{
-    AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal, RevisedReply,
+    AdminEndpoint, AdminRight, AdminRoute, AgedReply, AgedTaggedReply, AnyEndpoint, ApiParameter, ApiRefusal,
+    RevisedReply,
 };
 use crate::errors::ApiError;
 use crate::protocol::headers::{self, revision_condition};
@@ -29,7 +30,7 @@ const ENCRYPTION_KEPT: ApiRefusal = ApiRefusal(
      finished. The message has the reason and the remedy. Nothing changed. The code is NODE_UNFIT.",
 );
 
-pub const READ_ENCRYPTION: AdminEndpoint<AgedReply<EncryptionReport>> =
+pub const READ_ENCRYPTION: AdminEndpoint<AgedTaggedReply<EncryptionReport>> =
     AdminRoute::new(&Method::GET, "encryption", "readEncryption", AdminRight::ADMINS)
         .summary("Get the encrypted places, the keys of each node, and the progress of a conversion.")
         .takes(&[BRIEF])
@@ -40,7 +41,7 @@ pub const READ_ENCRYPTION: AdminEndpoint<AgedReply<EncryptionReport>> =
                 let (report, stale) = call.registry.credentials.report(call.flag("brief")?).await?;
                 let mut reply = AgedReply::new(&report, stale);
                 reply.0.headers_mut().insert(ETAG, headers::text(format!("\"{}\"", report.revision)));
-                Ok(reply)
+                Ok(AgedTaggedReply(reply))
             })
         });
 

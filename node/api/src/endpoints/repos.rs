@@ -6,8 +6,8 @@ use super::shared::{
 };
 use crate::endpoint::ParameterKind::{NameMatching, NumberFrom};
 use crate::endpoint::{
-    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal,
-    EndpointSubject, SubjectScope, TaggedReply,
+    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AgedTaggedReply, AnyEndpoint, ApiParameter,
+    ApiRefusal, EndpointSubject, SubjectScope, TaggedReply,
 };
 use crate::errors::ApiError;
 use crate::protocol::headers;
@@ -20,7 +20,7 @@ use portolan_registry::{Readable, RegistryError, RepoPrefix, RepoSettings, Repos
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_REPOS, &SET_REPOS, &CLEAR_REPOS];
 
-pub const READ_REPOS: AdminEndpoint<AgedReply<ReposReport>, (), ReposSubject> =
+pub const READ_REPOS: AdminEndpoint<AgedTaggedReply<ReposReport>, (), ReposSubject> =
     AdminRoute::new(&Method::GET, "repos", "readRepos", AdminRight::READERS_OR_OBSERVERS)
         .summary("List the prefixes with settings, and the readable repositories with their effective settings.")
         .takes(&[PAGE_SIZE, LAST, NAME, PREFIX_ASKED])
@@ -144,7 +144,7 @@ pub(super) async fn permit_ends(call: &AdminCall, ended: Vec<EndedProtection>) -
     Ok(())
 }
 
-async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposReport>, ApiError> {
+async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedTaggedReply<ReposReport>, ApiError> {
     // Every parameter is validated, even if another one takes precedence.
     let n = call.page_size()?;
     let last = call.query.get("last").filter(|last| !last.is_empty()).map(str::parse).transpose()?;
@@ -164,7 +164,7 @@ async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposR
         let n = call.query.get("n").map(|n| format!("n={}&", encode(n))).unwrap_or_default();
         headers::next_page(reply.0.headers_mut(), &format!("/api/v1/repos?{n}last={}", encode(next)));
     }
-    Ok(reply)
+    Ok(AgedTaggedReply(reply))
 }
 
 /// The prefixes whose settings the client may see.

@@ -125,6 +125,12 @@ fn header_schemas() -> Value {
             "required": true,
             "schema": {"type": "string", "pattern": "^\"(sha256:[a-f0-9]{64}|[0-9]+)\"$"},
         },
+        "OptionalETag": {
+            "description":
+                "Present if the response has the settings that one PUT replaces. To replace them only if they have \
+                 not changed, send it as If-Match.",
+            "schema": {"type": "string", "pattern": "^\"(sha256:[a-f0-9]{64}|[0-9]+)\"$"},
+        },
         "Allow": {
             "description": "Methods that this path supports.",
             "required": true,

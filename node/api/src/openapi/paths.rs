@@ -173,8 +173,10 @@ fn error(text: &str, header: Option<&str>) -> Value {
     json!({"description": text, "headers": headers(header), "content": json_content("Errors")})
 }
 
+/// `names` are those of components. The component `OptionalX` describes the header `X` of a response that may lack it.
 fn headers<'n>(names: impl IntoIterator<Item = &'n str>) -> Value {
-    names.into_iter().chain(["X-Request-Id"]).map(|name| (name, reference("headers", name))).collect()
+    let names = names.into_iter().chain(["X-Request-Id"]);
+    names.map(|name| (name.trim_start_matches("Optional"), reference("headers", name))).collect()
 }
 
 fn json_content(schema: &str) -> Value {
