@@ -154,6 +154,17 @@ pub struct TokenClaims {
     /// Set if the token belongs to a session in the console: see [`portolan_meta::access::session_epoch`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<u64>,
+    /// Id of the sign-in token with which the client has obtained this token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<String>,
+}
+
+impl TokenClaims {
+    /// Id of the sign-in token whose revocation revokes this token.
+    #[must_use]
+    pub fn login_id(&self) -> &str {
+        self.login.as_deref().unwrap_or(&self.jti)
+    }
 }
 
 /// A token of this cluster, whose signature is not verified yet.
@@ -208,6 +219,7 @@ mod tests {
             epoch: 2,
             proof: "password".to_owned(),
             session: None,
+            login: None,
         }
     }
 

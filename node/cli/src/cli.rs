@@ -221,7 +221,7 @@ pub enum CliCommand {
     Provider(ProviderCommand),
     /// Sign in with a browser or a password, and store the login for portolan and docker
     Login(BrowserLoginArgs),
-    /// Remove the stored login of portolan and docker
+    /// Revoke and remove the stored login of portolan and docker
     Logout(LogoutArgs),
     /// Show your account and your roles
     Whoami(QueryArgs),

@@ -44,6 +44,9 @@ pub(crate) struct KnownServers {
     server: Option<String>,
     /// The content of the `--ca` of each login that had one. The file is often a download, which is soon deleted.
     authorities: BTreeMap<String, String>,
+    /// The id of the sign-in token of each login that got it as its password. Other machines may use such a token too.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    typed_tokens: BTreeMap<String, String>,
 }
 
 impl KnownServers {
@@ -65,11 +68,21 @@ impl KnownServers {
         self.authorities.get(server).map(String::as_str)
     }
 
+    pub(crate) fn last_server(&self) -> Option<&str> {
+        self.server.as_deref()
+    }
+
+    /// Whether the user has typed the sign-in token with this id, so that no login on this machine has created it.
+    pub(crate) fn is_typed_token(&self, id: &str) -> bool {
+        self.typed_tokens.values().any(|typed| typed == id)
+    }
+
     /// Records a login. Without `ca`, the server keeps the certificates of an earlier one.
-    pub(crate) fn remember(server: &str, ca: Option<String>) -> Result<(), CommandError> {
+    pub(crate) fn remember(server: &str, ca: Option<String>, typed_token: Option<String>) -> Result<(), CommandError> {
         let mut known = Self::get().clone();
         known.server = Some(server.to_owned());
         known.authorities.extend(ca.map(|pem| (server.to_owned(), pem)));
+        known.typed_tokens.extend(typed_token.map(|id| (server.to_owned(), id)));
         known.save()
     }
 
@@ -78,6 +91,7 @@ impl KnownServers {
         let mut known = Self::get().clone();
         known.server.take_if(|server| is_meant(server));
         known.authorities.retain(|server, _| !is_meant(server));
+        known.typed_tokens.retain(|server, _| !is_meant(server));
         known.save()
     }
 

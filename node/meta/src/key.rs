@@ -43,6 +43,7 @@
 //!                   "meta.access.key" node:8                         TokenKeysRow
 //!                   "meta.access.disabled" principal:8               -
 //!                   "meta.access.session" principal:8                u64
+//!                   "meta.access.revoked" token id                   u64
 //!                   "meta.access.primary" principal:8                SecretRow
 //!                   "meta.access.chosen"                             -
 //!                   "meta.activity" principal:8                      PrincipalActivityRow

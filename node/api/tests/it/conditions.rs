@@ -1,10 +1,10 @@
 //! Conditional requests, and HEAD responses with the same headers as those of GET.
 
 use crate::raw::{RawResponse, exchange, request};
-use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, manifest};
+use crate::support::{ADMIN_TOKEN, IMAGE, INDEX, Server, assert_error, descriptor, header, manifest};
 use portolan_oci::Digest;
 use portolan_testing::Setup;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 async fn send(port: SocketAddr, method: &str, target: &str, headers: &[(&str, &str)]) -> RawResponse {
@@ -181,5 +181,45 @@ async fn if_range_applies_a_range_only_to_the_same_content() {
     assert_eq!(send(server.ports(1).public, "GET", &target, &both).await.status, 304);
     let head = send(server.ports(1).public, "HEAD", &target, &[("Range", "bytes=9-")]).await;
     assert_eq!((head.status, head.header("Content-Length")), (200, Some("6")));
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn of_two_changes_of_access_that_have_read_the_same_settings_one_is_refused() {
+    let server = Server::start().await;
+    let client = server.client(1).with_token(ADMIN_TOKEN);
+
+    for days in [1_u64, 3, 5, 7] {
+        let etag = header(&client.get("/api/v1/access").await, "ETag");
+        let put = async |days: u64| {
+            let wanted = json!({ "mode": "open", "cut_off_limit_ms": days * 86_400_000 });
+            let request = client.request("PUT", "/api/v1/access").header("If-Match", &etag).json(&wanted);
+            request.send().await.unwrap().status().as_u16()
+        };
+
+        let statuses = tokio::join!(put(days), put(days + 1));
+        assert!(matches!(statuses, (200, 412) | (412, 200)), "{statuses:?}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_description_declares_the_etag_of_each_setting() {
+    let server = Server::start().await;
+    let client = server.client(1).with_token(ADMIN_TOKEN);
+    let description: Value = client.get("/api/v1/openapi.json").await.json().await.unwrap();
+
+    for (noun, query) in [
+        ("access", ""),
+        ("bandwidth", ""),
+        ("encryption", "?brief=true"),
+        ("lifecycle", "?prefix=team"),
+        ("repos", "?prefix=team"),
+        ("voters", ""),
+    ] {
+        let path = format!("/api/v1/{noun}");
+        assert!(client.get(&format!("{path}{query}")).await.headers().contains_key("etag"), "{noun}");
+        assert!(description["paths"][&path]["get"]["responses"]["200"]["headers"]["ETag"].is_object(), "{noun}");
+    }
     server.stop().await;
 }

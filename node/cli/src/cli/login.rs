@@ -4,6 +4,7 @@ use super::arguments::QueryArgs;
 use super::principals::principal;
 use crate::known_servers::default_server;
 use clap::Args;
+use std::path::PathBuf;
 
 /// What `portolan console` does on the machine of the node.
 pub(super) const CONSOLE_HELP: &str = "\
@@ -32,8 +33,9 @@ pub struct BrowserLoginArgs {
 /// Arguments of `portolan logout`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The command removes the login from the files of docker and podman. If you have copied the login to another machine,
-that copy remains valid until it expires.")]
+The command revokes the token of the login at the cluster, so that no copy of it works, and removes the login from the
+files of docker and podman. If it cannot revoke the token, it still removes the login, and exits with 1.
+A secret or a token that you gave to `portolan login` as the password remains valid.")]
 pub struct LogoutArgs {
     /// Address of the registry, as for `docker logout` [default: the value of --server]
     #[arg(value_name = "HOST[:PORT]")]
@@ -41,6 +43,10 @@ pub struct LogoutArgs {
     /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER", default_value = default_server())]
     pub(crate) server: String,
+    /// CA certificates (PEM) that verify an https:// server [default: the CA of the node on this machine, or the --ca
+    /// that you gave to `portolan login`, else the system store]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
+    pub(crate) ca: Option<PathBuf>,
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,

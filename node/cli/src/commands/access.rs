@@ -4,16 +4,17 @@ use super::admin_api::print_result;
 use super::audit;
 use super::formatting::milliseconds;
 use super::paged_report::read_all;
-use super::replacement::warn_if_weaker;
+use super::replacement::{print_changes, warn_if_weaker};
 use super::revocation::{require_confirmed, unconfirmed};
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::{AccessArgs, AccessModeArgs, AccessSubcommand, CutOffLimit, QueryArgs, RotateKeysArgs};
-use crate::client::{ClientError, NodeClient};
+use crate::client::{ClientError, NodeClient, ReportResponse};
 use portolan_api::endpoints::access::{READ_ACCESS, ROTATE_KEYS, SET_ACCESS};
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::error::CommandError;
 use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, NodeReport, Role};
 use portolan_units::exact;
+use serde_json::{Value, json};
 
 /// Shows or changes the mode, shows whom `enforce` would refuse, or replaces the keys of the tokens.
 ///
@@ -62,18 +63,24 @@ async fn admins(client: &NodeClient) -> Result<String, CommandError> {
 
 async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let old = client.call(&READ_ACCESS, &[]).strict().await?.data;
+    let ReportResponse { data: old, etag, .. } = client.call(&READ_ACCESS, &[]).strict().await?;
     let cut_off_limit_ms = match args.cut_off_limit {
         Some(CutOffLimit::Unlimited) => None,
         Some(CutOffLimit::Limited(limit)) => Some(milliseconds(limit)),
         None => old.cut_off_limit_ms,
     };
     let wanted = AccessSettings { mode, cut_off_limit_ms };
-    let change = client.call(&SET_ACCESS, &[]).body(&wanted).await?;
+    let change = client.call(&SET_ACCESS, &[]).body(&wanted).if_match(etag).await?;
+
+    print_changes(&args.query, &labelled(&old), &labelled(&change.data.access))?;
     warn_if_weaker(&old, &change.data.access);
     let exceptions = exceptions(&client, &change.data.access).await;
     print_result(&args.query, &change, |change| render_change(change) + &exceptions)?;
     if mode == AccessMode::Enforce { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
+}
+
+fn labelled(report: &AccessReport) -> Value {
+    json!({ "mode": report.mode, "--cut-off-limit": report.cut_off_limit_ms.map(exact::milliseconds) })
 }
 
 /// Names the nodes whose configuration demands roles, although the cluster does not.

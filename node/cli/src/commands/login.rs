@@ -1,5 +1,6 @@
 //! `portolan login`: signs a person in with a password, or with a browser on any device, and docker with them.
 
+use super::logout::sign_in_claims;
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::BrowserLoginArgs;
 use crate::client::{ClientError, NodeClient, ReportResponse};
@@ -36,8 +37,9 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
         let (name, password) = typed_login(&server.credentials)?;
         let client = client.with_credential(ClientCredential::password(&name, &password));
         let token = sign_in_token(&client).await?;
+        let typed_token = sign_in_claims(password.trim()).map(|claims| claims.jti);
         config.store_password(&registry, &name, &token.unwrap_or(password)).await?;
-        remember(&client, server.ca.as_deref())?;
+        remember(&client, server.ca.as_deref(), typed_token)?;
         return print_login(args, &registry, &name, &serde_json::json!({ "name": name }).to_string());
     }
 
@@ -52,12 +54,12 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     eprintln!("{}", instructions(&sign_in));
     let (name, token, json) = wait(&client, &sign_in).await?;
     config.store_password(&registry, &name, &token).await?;
-    remember(&client, server.ca.as_deref())?;
+    remember(&client, server.ca.as_deref(), None)?;
     print_login(args, &registry, &name, &json)
 }
 
-/// Lets later commands omit `--server` and `--ca`.
-fn remember(client: &NodeClient, ca: Option<&Path>) -> Result<(), CommandError> {
+/// Lets later commands omit `--server` and `--ca`. `typed_token` is the id of a token that `logout` must not revoke.
+fn remember(client: &NodeClient, ca: Option<&Path>, typed_token: Option<String>) -> Result<(), CommandError> {
     // A pipe cannot be read twice.
     let pem = ca.filter(|path| path.is_file()).and_then(|path| std::fs::read(path).ok());
     let pem = pem.and_then(|bytes| portolan_pem::only_certificates(&bytes).ok());
@@ -71,7 +73,7 @@ fn remember(client: &NodeClient, ca: Option<&Path>) -> Result<(), CommandError> 
     if has_own_node() && client.server() != default_server() {
         eprintln!("note: commands ask the node of this machine, unless they have --server {server}");
     }
-    KnownServers::remember(&server, pem)
+    KnownServers::remember(&server, pem, typed_token)
 }
 
 /// Checks the credentials, and exchanges a password for a sign-in token. `None` for a secret, which is made to be stored.

@@ -18,5 +18,5 @@ pub use grants::{FoundGrant, GrantEntry, find_grant, grant_refusal, grants, read
 pub use principals::{
     active_until_ms, activity, external, principal, principal_id, principal_name, principals, subjects,
 };
-pub use principals::{is_disabled_by_file, is_enabled, primary_secret, session_epoch};
+pub use principals::{is_disabled_by_file, is_enabled, is_login_revoked, primary_secret, session_epoch};
 pub use settings::{audit_heads, follows_configuration, provider, provider_revision, providers, settings, token_keys};

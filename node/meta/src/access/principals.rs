@@ -29,6 +29,14 @@ pub fn session_epoch(view: &dyn View, id: PrincipalId) -> Result<u64, ViewError>
     Ok(read(view, Family::Sys, &key::session_epoch(id))?.unwrap_or(first))
 }
 
+/// Whether the sign-in token with this id is revoked.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn is_login_revoked(view: &dyn View, login: &str) -> Result<bool, ViewError> {
+    Ok(view.get(Family::Sys, &key::revoked_login(login))?.is_some())
+}
+
 /// The secret from the creation or the last rotation of a principal, as it was issued. It may have been shortened or
 /// revoked since.
 ///

@@ -201,6 +201,20 @@ pub enum AccessChange {
     /// Sets the mode `enforce` if the cluster [follows](crate::access::follows_configuration) the configuration of its
     /// nodes. It needs no admin, because the admin token creates one. Only for nodes. Level 6.
     EnforceAsConfigured,
+    /// Revokes one sign-in token, and the tokens that were issued for it. Only for nodes. Level 6.
+    RevokeLogin {
+        /// The owner of the token.
+        principal: PrincipalId,
+        /// Id of the token.
+        login: String,
+    },
+    /// [`Self::SetSettings`], which is refused if the cluster has other settings than the old ones. Level 6.
+    ReplaceSettings {
+        old_mode: AccessMode,
+        old_cut_off_limit_ms: Option<u64>,
+        mode: AccessMode,
+        cut_off_limit_ms: Option<u64>,
+    },
 }
 
 /// A secret that a node has generated.
@@ -253,11 +267,13 @@ impl AccessChange {
             Self::CommitAuditHead { .. } => "CommitAuditHead",
             Self::EndSessions { .. } => "EndSessions",
             Self::EnforceAsConfigured => "EnforceAsConfigured",
+            Self::RevokeLogin { .. } => "RevokeLogin",
+            Self::ReplaceSettings { .. } => "ReplaceAccessSettings",
         }
     }
 
     /// Whether a node makes this change only once, so that a recovery has to repeat it.
     pub(crate) const fn is_made_once(&self) -> bool {
-        matches!(self, Self::EndSessions { .. } | Self::EnforceAsConfigured)
+        matches!(self, Self::EndSessions { .. } | Self::EnforceAsConfigured | Self::RevokeLogin { .. })
     }
 }

@@ -144,12 +144,13 @@ fn of_enabling(id: PrincipalId, is_enabled: bool, before: &dyn View, after: &dyn
 
 fn of_access(change: &AccessChange, before: &dyn View, after: &dyn View) -> Decisions {
     let decision = match change.clone() {
-        AccessChange::SetSettings { .. } | AccessChange::EnforceAsConfigured => {
+        AccessChange::SetSettings { .. } | AccessChange::ReplaceSettings { .. } | AccessChange::EnforceAsConfigured => {
             return changed(before, after, access_settings);
         }
         AccessChange::EndSessions { principal, .. } => {
             Decision::SessionEpoch { principal, epoch: session_epoch(after, principal)? }
         }
+        AccessChange::RevokeLogin { principal, login } => Decision::Logout { principal, login },
         AccessChange::AddSecret { principal, .. } | AccessChange::RevokeSecrets { principal, .. } => {
             return ended_secrets(before, after, principal);
         }

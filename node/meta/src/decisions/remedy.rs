@@ -3,7 +3,7 @@
 
 use super::gates::{self, GateLack};
 use super::selections::{fetches_more, sends_more};
-use crate::access::{principal, principal_name, provider, session_epoch, settings};
+use crate::access::{is_login_revoked, principal, principal_name, provider, session_epoch, settings};
 use crate::codec::read;
 use crate::command::{AccessChange, AccessCommand, Author, Command, DeletionCommand};
 use crate::deletion::{gc, holds, stored_manifest};
@@ -13,7 +13,7 @@ use crate::gate::GateCommand;
 use crate::id::PrincipalId;
 use crate::key;
 use crate::keyring::{EncryptionRow, keyring};
-use crate::level::{CONSOLE_SESSIONS, level};
+use crate::level::{CONSOLE_SESSIONS, REVOKED_LOGINS, level};
 use crate::lifecycle::Lifecycles;
 use crate::membership::member;
 use crate::policies;
@@ -63,6 +63,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         | Decision::Enabled { principal, .. }
         | Decision::TokenEpoch { principal, .. }
         | Decision::SessionEpoch { principal, .. }
+        | Decision::Logout { principal, .. }
         | Decision::Password { principal, .. }
         | Decision::SecretEnd { principal, .. }
         | Decision::Workloads { principal, .. }
@@ -185,6 +186,9 @@ fn of_principal(view: &dyn View, id: PrincipalId, decision: &Decision) -> Lack {
             if level(view)? >= CONSOLE_SESSIONS && session_epoch(view, id)? < *epoch =>
         {
             (format!("sign {name} out of the console"), AccessChange::EndSessions { principal, epoch: *epoch })
+        }
+        Decision::Logout { login, .. } if level(view)? >= REVOKED_LOGINS && !is_login_revoked(view, login)? => {
+            (format!("revoke a login of {name}"), AccessChange::RevokeLogin { principal, login: login.clone() })
         }
         Decision::Password { hash, .. } if row.password.is_some() && row.password != *hash => {
             (format!("replace the password of {name}"), AccessChange::SetPassword { principal, password: hash.clone() })

@@ -31,6 +31,9 @@ const DISABLED_BY_FILE: &[u8] = b"meta.access.disabled";
 /// Prefix of the epochs of the sessions in the console, by principal.
 const SESSION_EPOCHS: &[u8] = b"meta.access.session";
 
+/// Prefix of the revoked sign-in tokens, by id, which is the order of their creation.
+pub const REVOKED_LOGINS: &[u8] = b"meta.access.revoked";
+
 /// Prefix of the primary secrets, by principal.
 const PRIMARY_SECRETS: &[u8] = b"meta.access.primary";
 
@@ -124,6 +127,12 @@ pub fn disabled_by_file(id: PrincipalId) -> Vec<u8> {
 #[must_use]
 pub fn session_epoch(id: PrincipalId) -> Vec<u8> {
     [SESSION_EPOCHS, &id.0.to_be_bytes()].concat()
+}
+
+/// Key of the time until which the state remembers that a sign-in token is revoked.
+#[must_use]
+pub fn revoked_login(login: &str) -> Vec<u8> {
+    [REVOKED_LOGINS, login.as_bytes()].concat()
 }
 
 /// Key of the primary secret of a principal.

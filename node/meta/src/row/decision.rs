@@ -138,6 +138,11 @@ pub enum Decision {
         principal: PrincipalId,
         epoch: u64,
     },
+    /// A sign-in token is revoked. Level 6.
+    Logout {
+        principal: PrincipalId,
+        login: String,
+    },
     /// What a downstream receives; `None` if it was removed. Level 6.
     Downstream {
         prefix: RepoPrefix,
@@ -170,6 +175,7 @@ impl Decision {
             Self::Enabled { principal, .. } => format!("enabled {}", principal.0),
             Self::TokenEpoch { principal, .. } => format!("tokens {}", principal.0),
             Self::SessionEpoch { principal, .. } => format!("sessions {}", principal.0),
+            Self::Logout { login, .. } => format!("login {login}"),
             Self::Password { principal, .. } => format!("password {}", principal.0),
             Self::SecretEnd { hash, .. } => format!("secret {}", Digest::sha256_of(hash)),
             Self::Workloads { principal, .. } => format!("workloads {}", principal.0),

@@ -108,6 +108,7 @@ fn needed_role(view: &dyn View, change: &AccessChange) -> Result<Result<(Role, R
         }
         AccessChange::SetMember { .. }
         | AccessChange::SetSettings { .. }
+        | AccessChange::ReplaceSettings { .. }
         | AccessChange::SetProvider { .. }
         | AccessChange::RotateTokenKeys { .. } => Ok(admin()),
         // Only nodes make these changes, so no role suffices.
@@ -117,6 +118,7 @@ fn needed_role(view: &dyn View, change: &AccessChange) -> Result<Result<(Role, R
         | AccessChange::StoreProviderKeys { .. }
         | AccessChange::CommitAuditHead { .. }
         | AccessChange::EndSessions { .. }
+        | AccessChange::RevokeLogin { .. }
         | AccessChange::EnforceAsConfigured => {
             let (needed, prefix) = admin();
             Err(AccessRefusal::NotPermitted { needed, prefix })

@@ -21,7 +21,7 @@ use portolan_meta::command::{AccessChange, AccessCommand, Author};
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
-use portolan_meta::level::{ACCESS, CONFIGURED_ACCESS, CONSOLE_SESSIONS, level};
+use portolan_meta::level::{ACCESS, CONFIGURED_ACCESS, CONSOLE_SESSIONS, EXCLUSIVE_CHANGES, REVOKED_LOGINS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::row::{AccessMode, PrincipalRow};
@@ -129,6 +129,15 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
         AccessChange::SetSettings { mode, cut_off_limit_ms } => {
             providers::set_settings(tx, by, *mode, *cut_off_limit_ms)
         }
+        AccessChange::ReplaceSettings { old_mode, old_cut_off_limit_ms, mode, cut_off_limit_ms } => {
+            from(tx, EXCLUSIVE_CHANGES, |tx| {
+                let current = settings(tx.view())?;
+                if current.mode != *old_mode || current.cut_off_limit_ms != *old_cut_off_limit_ms {
+                    return refused(Refusal::RevisionChanged);
+                }
+                providers::set_settings(tx, by, *mode, *cut_off_limit_ms)
+            })
+        }
         AccessChange::SetProvider { name, row, secret, expected, .. } => {
             if is_outdated(tx.view(), *expected, provider_revision(tx.view(), name)?)? {
                 return refused(Refusal::RevisionChanged);
@@ -144,6 +153,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
         AccessChange::EndSessions { principal, epoch } => {
             from(tx, CONSOLE_SESSIONS, |tx| principals::end_sessions(tx, *principal, *epoch))
         }
+        AccessChange::RevokeLogin { login, .. } => from(tx, REVOKED_LOGINS, |tx| principals::revoke_login(tx, login)),
         AccessChange::EnforceAsConfigured => from(tx, CONFIGURED_ACCESS, |tx| providers::enforce_as_configured(tx, by)),
     }
 }

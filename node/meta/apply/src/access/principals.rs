@@ -6,6 +6,7 @@ use crate::tx::{ApplyTransaction, refused, too_many};
 use portolan_meta::access::{
     external, is_disabled_by_file, lasts, primary_secret, principal, principal_name, provider, session_epoch,
 };
+use portolan_meta::codec::decode;
 use portolan_meta::command::NewSecret;
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
@@ -15,6 +16,9 @@ use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::row::{AccessCountRow, ExternalId, PrincipalKind, PrincipalRow, SecretRow, WorkloadRow};
 use portolan_meta::view::{View, ViewError};
+
+/// Number of revoked sign-in tokens that each further revocation examines, to forget those that have expired.
+const EXAMINED_LOGINS: usize = 64;
 
 /// Creates a principal, whose id is the index of the log entry.
 pub(super) fn create(
@@ -135,6 +139,20 @@ pub(super) fn end_sessions(tx: &mut ApplyTransaction<'_>, id: PrincipalId, epoch
     if session_epoch(tx.view(), id)? < epoch {
         tx.put(Family::Sys, key::session_epoch(id), &epoch);
     }
+    Ok(Outcome::Done)
+}
+
+/// Remembers a revoked sign-in token until it has expired, and so have all tokens that were issued for it.
+pub(super) fn revoke_login(tx: &mut ApplyTransaction<'_>, login: &str) -> Result<Outcome, ViewError> {
+    let oldest = tx.view().scan(Family::Sys, key::REVOKED_LOGINS, None, EXAMINED_LOGINS)?;
+    for (key, value) in &oldest {
+        if decode::<u64>(Family::Sys, key, value)? <= tx.now_ms {
+            tx.delete(Family::Sys, key.to_vec());
+        }
+    }
+
+    let until_ms = tx.now_ms.saturating_add(limits::TOKEN_KEY_KEPT_MS);
+    tx.put(Family::Sys, key::revoked_login(login), &until_ms);
     Ok(Outcome::Done)
 }
 

@@ -14,6 +14,7 @@ pub(super) fn longest_text(change: &AccessChange) -> usize {
         AccessChange::AddSecret { secret, .. } => label(secret).len(),
         AccessChange::SetWorkloads { workloads, .. } => workloads.iter().map(of_workload).max().unwrap_or(0),
         AccessChange::SetProvider { name, .. } => name.len(),
+        AccessChange::RevokeLogin { login, .. } => login.len(),
         AccessChange::ConfirmPerson { external, name, groups } => {
             longest(groups.iter().chain([name]).map(String::as_str)).max(of_external(external))
         }
@@ -24,6 +25,7 @@ pub(super) fn longest_text(change: &AccessChange) -> usize {
         | AccessChange::Grant { .. }
         | AccessChange::Revoke { .. }
         | AccessChange::SetSettings { .. }
+        | AccessChange::ReplaceSettings { .. }
         | AccessChange::RotateTokenKeys { .. }
         | AccessChange::RecordUses { .. }
         | AccessChange::AnnounceTokenKey { .. }

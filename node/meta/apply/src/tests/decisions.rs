@@ -14,7 +14,7 @@ use portolan_meta::id::{NodeId, PrincipalId};
 use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits::{BACKUP_TARGETS, DECISION_KEPT_MS};
 use portolan_meta::memory::MemoryState;
-use portolan_meta::outcome::Outcome;
+use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix};
 use portolan_meta::row::{
     AccessMode, DecisionRow, HoldRow, LifecycleRow, ManifestPlace, PrincipalKind, RecoveryRow, RetentionAge,
@@ -218,6 +218,38 @@ fn a_sign_out_and_the_mode_from_the_configuration_are_repeated() {
 
     assert_eq!(recovered.repeat(&lost), ["sign alice out of the console", "enforce access control"]);
     assert_eq!(access::session_epoch(&recovered.state, ALICE).unwrap(), 2);
+}
+
+#[test]
+fn a_replacement_of_the_access_settings_is_repeated_and_undoes_no_concurrent_one() {
+    let replace = |mode, cut_off_limit_ms| {
+        let old_mode = AccessMode::Open;
+        access(AccessChange::ReplaceSettings { old_mode, old_cut_off_limit_ms: None, mode, cut_off_limit_ms })
+    };
+    let (mut recovered, mut lost) = History::fork(6, [replace(AccessMode::Open, Some(9))]);
+
+    assert_eq!(lost.apply(replace(AccessMode::Rehearse, None)), Outcome::Refused(Refusal::RevisionChanged));
+    assert_eq!(recovered.repeat(&lost).len(), 1);
+    assert_eq!(access::settings(&recovered.state).unwrap().cut_off_limit_ms, Some(9));
+}
+
+fn logout(login: &str) -> Command {
+    let change = AccessChange::RevokeLogin { principal: ALICE, login: login.to_owned() };
+    Command::Access(Box::new(AccessCommand { author: Author::Node, by: String::new(), change }))
+}
+
+#[test]
+fn a_logout_is_repeated_and_remembered_until_its_tokens_have_expired() {
+    let (mut recovered, lost) = History::fork(6, [logout("a")]);
+    assert_eq!(recovered.repeat(&lost), ["revoke a login of alice"]);
+
+    for (login, is_first_revoked) in [("b", true), ("c", false)] {
+        recovered.now_ms += 30 * 24 * 60 * 60 * 1_000;
+        recovered.run([logout(login)]);
+
+        assert!(access::is_login_revoked(&recovered.state, login).unwrap());
+        assert_eq!(access::is_login_revoked(&recovered.state, "a").unwrap(), is_first_revoked);
+    }
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub struct AccessControl {
     rows: Arc<AccessRows>,
     leader: LeaderWatch,
     identifier: Identifier,
-    issuer: TokenIssuer,
+    pub(super) issuer: TokenIssuer,
     writer: StateWriter,
     links: AdminLinks,
     anonymous: Arc<Identity>,

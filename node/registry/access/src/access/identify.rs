@@ -440,6 +440,9 @@ impl Identifier {
         let (Ok(proof), true) = (claims.proof.parse::<Proof>(), claims.epoch >= row.epoch) else {
             return Ok(CheckedCredentials::refused(Defect::InvalidToken));
         };
+        if access::is_login_revoked(view, claims.login_id())? {
+            return Ok(CheckedCredentials::refused(Defect::InvalidToken));
+        }
         if let Some(session) = claims.session {
             match session.cmp(&access::session_epoch(view, claims.id)?) {
                 Ordering::Less => return Ok(CheckedCredentials::refused(Defect::InvalidToken)),

@@ -3,6 +3,7 @@
 mod requests;
 
 use portolan_meta::row::{AccessMode, PrincipalKind, Role};
+use portolan_oci::Digest;
 use portolan_registry_base::credentials::SecretChanges;
 use portolan_registry_base::open_enum::OpenEnum;
 pub use requests::{
@@ -31,6 +32,14 @@ pub struct AccessReport {
     pub cut_off_limit_ms: Option<u64>,
     /// The identity providers, by name.
     pub providers: Vec<ProviderSummary>,
+}
+
+impl AccessReport {
+    /// Identifies the settings that a change replaces.
+    #[must_use]
+    pub fn settings_digest(&self) -> Digest {
+        Digest::sha256_of(format!("{} {:?}", self.mode, self.cut_off_limit_ms).as_bytes())
+    }
 }
 
 /// An identity provider, as everybody may see it.

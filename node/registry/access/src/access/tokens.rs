@@ -37,6 +37,8 @@ struct TokenOwner<'a> {
     proof: &'a Proof,
     /// See [`TokenClaims::session`].
     session: Option<u64>,
+    /// See [`TokenClaims::login`].
+    login: Option<&'a str>,
 }
 
 pub(crate) struct TokenIssuer {
@@ -76,17 +78,23 @@ impl TokenIssuer {
         };
         let expires_in = self.token_s.saturating_sub(RENEWED_BEFORE_S).max(MIN_EXPIRY_S);
         let Some(principal) = principal.unwrap_or_default() else {
-            let nobody = TokenOwner { id: PrincipalId::ANYONE, name: "", epoch: 0, proof: &Proof::None, session: None };
+            let nobody = TokenOwner {
+                id: PrincipalId::ANYONE,
+                name: "",
+                epoch: 0,
+                proof: &Proof::None,
+                session: None,
+                login: None,
+            };
             let token = self.sign(nobody, Some(scopes.clone()), self.token_s).await?;
             return Ok(IssuedToken { token, scopes, expires_in, refresh_token: None });
         };
         let PrincipalRef { id, name, epoch, .. } = principal;
-        // A sign-out also revokes the access tokens that somebody has obtained with the cookie.
-        let session = match &principal.origin {
-            SignInOrigin::Token(token) => self.session_epoch_of(token),
-            SignInOrigin::Person | SignInOrigin::Machine => None,
-        };
-        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session };
+        // A sign-out also revokes the access tokens that somebody has obtained with the cookie or the login.
+        let shown = self.sign_in_claims(identity);
+        let session = shown.as_ref().and_then(|claims| claims.session);
+        let login = shown.as_ref().map(TokenClaims::login_id);
+        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session, login };
         let token = self.sign(owner, Some(scopes.clone()), self.token_s).await?;
         let refresh_token = match &principal.origin {
             _ if !wants_sign_in => None,
@@ -109,7 +117,8 @@ impl TokenIssuer {
         provider: &str,
     ) -> Result<String, RegistryError> {
         let proof = Proof::Provider(provider.to_owned());
-        let owner = TokenOwner { id, name: &person.name, epoch: person.epoch, proof: &proof, session: None };
+        let owner =
+            TokenOwner { id, name: &person.name, epoch: person.epoch, proof: &proof, session: None, login: None };
         self.sign(owner, None, SIGN_IN_S).await
     }
 
@@ -120,7 +129,9 @@ impl TokenIssuer {
         };
 
         let session = Some(self.rows.read(|view| session_epoch(view, *id))?);
-        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session };
+        let shown = self.sign_in_claims(identity);
+        let login = shown.as_ref().map(TokenClaims::login_id);
+        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session, login };
         let is_job = *kind == PrincipalKind::Robot && matches!(identity.proof, Proof::Provider(_));
         self.sign(owner, None, if is_job { JOB_SIGN_IN_S } else { SIGN_IN_S }).await
     }
@@ -128,6 +139,12 @@ impl TokenIssuer {
     /// The epoch of the session that a token belongs to. This does not verify the token.
     pub(crate) fn session_epoch_of(&self, token: &str) -> Option<u64> {
         ReceivedToken::parse(token, &self.cluster_id)?.claims.session
+    }
+
+    /// The content of the sign-in token that a client has shown; `None` for other credentials.
+    pub(crate) fn sign_in_claims(&self, identity: &Identity) -> Option<TokenClaims> {
+        let SignInOrigin::Token(token) = &identity.principal()?.origin else { return None };
+        Some(ReceivedToken::parse(token, &self.cluster_id)?.claims)
     }
 
     /// Whether everybody may pull what a client asks for.
@@ -193,6 +210,7 @@ impl TokenIssuer {
             epoch: owner.epoch,
             proof: owner.proof.to_string(),
             session: owner.session,
+            login: owner.login.map(str::to_owned),
         }))
     }
 }

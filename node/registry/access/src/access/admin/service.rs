@@ -8,7 +8,9 @@ use crate::access::report::{AccessChanged, AccessReport, AccessSettings};
 use portolan_auth::Identity;
 use portolan_meta::access;
 use portolan_meta::command::AccessChange;
+use portolan_meta::level::{EXCLUSIVE_CHANGES, level};
 use portolan_meta::view::{View, ViewError};
+use portolan_oci::Digest;
 use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{LongReads, StateReader, StateServices};
@@ -59,18 +61,39 @@ impl AccessAdmin {
         })
     }
 
-    /// Replaces the settings of the cluster.
+    /// Replaces the settings of the cluster. With `only_if`, the current settings must have one of these digests.
     ///
     /// # Errors
-    /// `Denied`; `Access` if nobody could change anything afterwards; `NoQuorum`, `NotConfirmed`.
+    /// `Denied`; `Access` if nobody could change anything afterwards; `SettingsChanged`, `NoQuorum`, `NotConfirmed`.
     pub async fn set_access(
         &self,
         by: &Identity,
         wanted: &AccessSettings,
+        only_if: Option<&[Digest]>,
         is_dry_run: bool,
     ) -> Result<AccessChanged, RegistryError> {
         let AccessSettings { mode, cut_off_limit_ms } = *wanted;
-        self.set(by, AccessChange::SetSettings { mode, cut_off_limit_ms }, is_dry_run).await
+        let unconditional = AccessChange::SetSettings { mode, cut_off_limit_ms };
+        let Some(digests) = only_if else { return self.set(by, unconditional, is_dry_run).await };
+
+        let state = self.reader.linearizable().await?;
+        let old = state.read(access::settings)?;
+        let current = AccessReport { mode: old.mode.into(), cut_off_limit_ms: old.cut_off_limit_ms, ..self.access()? };
+        if !digests.contains(&current.settings_digest()) {
+            return Err(RegistryError::SettingsChanged);
+        }
+
+        let change = if state.read(level)? >= EXCLUSIVE_CHANGES {
+            AccessChange::ReplaceSettings {
+                old_mode: old.mode,
+                old_cut_off_limit_ms: old.cut_off_limit_ms,
+                mode,
+                cut_off_limit_ms,
+            }
+        } else {
+            unconditional
+        };
+        self.set(by, change, is_dry_run).await
     }
 
     /// Replaces the keys with which the nodes sign tokens. With `now`, all tokens end.
