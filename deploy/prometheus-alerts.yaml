@@ -820,6 +820,17 @@ groups:
             repeats the decisions.
           runbook: docs/backup.md#later-decisions
 
+      - alert: PortolanRecoveryUncompared
+        expr: max(portolan_warnings{warning="recovery_uncompared"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A node has returned after a recovery, and may have revocations and images that the cluster lacks.
+          description: >-
+            Revoked secrets may work, and the nodes delete no files. `portolan cluster status` names the node and the
+            command that brings back its data.
+          runbook: docs/recovery.md#the-majority-is-lost
+
       - alert: PortolanOutsideRegions
         expr: max(portolan_warnings{warning="outside_regions"}) > 0
         for: 5m

@@ -270,7 +270,10 @@ async fn an_earlier_backup_and_the_log_replace_a_damaged_backup() -> Result<()> 
     assert!(unknown.code == Some(1) && unknown.stderr.contains("--list"), "{}", unknown.stderr);
     let refused = node.restore(&place, &[]).await?;
     assert_eq!(advised_options(&refused)?, ["--backup", ids[0]]);
-    node.restore(&place, &["--backup", ids[0]]).await?.success_output()?;
+    let undoing = ["--backup", ids[0], "--undo-decisions"];
+    Machine::new(root.path(), "undone")?.restore(&place, &undoing).await?.success_output()?;
+    let restored = node.restore(&place, &["--backup", ids[0]]).await?;
+    assert!(restored.code == Some(1) && restored.stderr.contains("may lack later revocations"), "{}", restored.stderr);
     node.start().await?;
     node.registry().pull_and_compare(REPO, "v2", &images[1]).await?;
 
@@ -319,7 +322,8 @@ async fn a_damaged_backup_is_named_with_the_latest_intact_one() -> Result<()> {
         assert!(output.code == Some(1) && output.stderr.contains(file), "{name}: {}", output.stderr);
         assert!(node.is_empty(), "{name}");
         // The message has the option that restores the older one.
-        let summary = node.restore(&place, &advised_options(&output)?).await?.json()?;
+        let summary = node.restore(&place, &advised_options(&output)?).await?.json_of_failure()?;
+        assert!(summary["not_examined"].to_string().contains(file), "{name}: {summary}");
         assert_eq!(summary["images"], 1, "{name}: {summary}");
         std::fs::write(&path, intact)?;
     }

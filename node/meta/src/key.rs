@@ -27,6 +27,8 @@
 //!                   "meta.trust"                                     TrustRow
 //!                   "meta.stolen_authority" SHA-256                  NodeId
 //!                   "meta.recovery"                                  RecoveryRow
+//!                   "meta.recovered_log"                             EpochLogEnd
+//!                   "meta.uncompared"                                set of GivenUpFolder
 //!                   "meta.decision" hash                             DecisionRow
 //!                   "meta.undone" hash                               DecisionRow
 //!                   "meta.backup" target                             BackupRow

@@ -57,8 +57,11 @@
 //! | 6 | a restore notices narrower downstreams and caches: [`SELECTION_DECISIONS`] |
 //! | 6 | neither of two concurrent changes of a setting is lost: [`EXCLUSIVE_CHANGES`] |
 //! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`PRIMARY_SECRETS`], [`EXPIRED_ROLES`] |
+//! | 6 | a logout revokes its token: [`REVOKED_LOGINS`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
 //! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |
+//! | 6 | a hub records the purged layers that its sites keep: [`KEPT_LAYERS`] |
+//! | 6 | deletion waits for the comparison with members that return after a recovery: [`COMPARED_FOLDERS`] |
 //! | 6 | conditional changes of policies: [`crate::command::Command::ReplacePolicy`] |
 //! | 6 | roles for the end of inherited protections and for the deletion of immutable tags: [`GUARDED_PROTECTIONS`] |
 //! | 6 | the trash keeps a blob that a client deletes: [`HIDDEN_BLOBS`] |
@@ -187,6 +190,9 @@ pub const LIMITED_DELEGATION: u32 = 6;
 /// Introduces the revocation of an account's sessions in the console.
 pub const CONSOLE_SESSIONS: u32 = 6;
 
+/// Introduces the revocation of a single sign-in token.
+pub const REVOKED_LOGINS: u32 = 6;
+
 /// Introduces the mode `enforce` for a cluster whose nodes enforce roles by their configuration.
 pub const CONFIGURED_ACCESS: u32 = 6;
 
@@ -196,11 +202,17 @@ pub const PRIMARY_SECRETS: u32 = 6;
 /// Introduces expired roles that are kept until a limit needs their room.
 pub const EXPIRED_ROLES: u32 = 6;
 
-/// Introduces the record of the quarantines and purges that a site keeps although its hub has lost them.
+/// Introduces the record of the quarantines, purges and restrictions that a site keeps although its hub has lost them.
 pub const LOST_ORDERS: u32 = 6;
 
 /// Introduces sites that skip the images which `never-outside` at their hub forbids in their regions.
 pub const SITE_RESIDENCY: u32 = 6;
+
+/// Introduces the record of the purged layers that the sites of a hub still store.
+pub const KEPT_LAYERS: u32 = 6;
+
+/// Introduces the record of the [folders](crate::recovery::uncompared) that returned members have given up.
+pub const COMPARED_FOLDERS: u32 = 6;
 
 impl StorageCommand {
     /// The committed level that the command requires.
@@ -264,6 +276,7 @@ impl RecoveryCommand {
             | Self::EndBackups { .. }
             | Self::RepeatDecision(_)
             | Self::DismissDecisions => DECISIONS,
+            Self::RecordComparison(_) => COMPARED_FOLDERS,
         }
     }
 }

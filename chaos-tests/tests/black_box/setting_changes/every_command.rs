@@ -95,6 +95,11 @@ const COMMANDS: &[SetCommand] = &[
             ["2GB --class repair", "none --class repair", "(none) -> 2GB/s"],
         ],
     },
+    SetCommand {
+        subject: "access open",
+        first: "--cut-off-limit 9d",
+        changes: &[["--cut-off-limit 8d", "--cut-off-limit 9d", "9 d -> 8 d"]],
+    },
     SetCommand { subject: "user set ann", first: "--enable", changes: &[["--disable", "--enable", "-> disabled"]] },
     SetCommand {
         subject: "robot set ci",
@@ -239,6 +244,9 @@ async fn every_set_keeps_omitted_options_and_the_changes_of_a_concurrent_one() -
     for number in 0..ROUNDS {
         let create = |option| format!("gate set tools/{number} {option}");
         scene.race(&["--signed-by ci", "--deny-severity high"].map(create)).await?;
+
+        // The second command writes the limit back that it has read.
+        scene.race(&[format!("access open --cut-off-limit {}d", number + 1), "access open".to_owned()]).await?;
     }
     Ok(())
 }

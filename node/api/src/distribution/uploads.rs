@@ -1,5 +1,6 @@
 //! `/v2/NAME/blobs/uploads/`: upload sessions, whole blobs and mounts.
 
+use super::refused_mount;
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
 use crate::protocol::headers;
@@ -12,7 +13,9 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body::Body as _;
 use portolan_auth::Action;
 use portolan_oci::{Algorithm, ContentRange, Digest, ParseError, RepoName};
-use portolan_registry::{BodyError, ChunkHeaders, RegistryError, UploadBody, UploadId, UploadProgress, WriteOrigin};
+use portolan_registry::{
+    BodyError, ChunkHeaders, GateError, RegistryError, UploadBody, UploadId, UploadProgress, WriteOrigin,
+};
 use portolan_sabotage::Sabotage;
 
 /// `POST`: starts a session, or stores the whole blob if the request has `?digest=` and a body, or the digest of the
@@ -51,8 +54,8 @@ pub(crate) async fn mount(
     from: Option<RepoName>,
     digest: Digest,
 ) -> Result<Response<Body>, ApiError> {
-    let sources = match from {
-        Some(from) => vec![from],
+    let sources = match &from {
+        Some(from) => vec![from.clone()],
         None => call.registry.uploads.mount_sources(&digest)?,
     };
     let mut readable = Vec::with_capacity(sources.len());
@@ -67,9 +70,18 @@ pub(crate) async fn mount(
             readable.push(source);
         }
     }
-    if call.registry.uploads.mount(WriteOrigin::Client, &repo, &readable, &digest).await? {
-        return Ok(headers::blob_created(&repo, &digest));
+    match call.registry.uploads.mount(WriteOrigin::Client, &repo, &readable, &digest).await {
+        Ok(true) => return Ok(headers::blob_created(&repo, &digest)),
+        Ok(false) => {}
+        // A client that names no source has the bytes from elsewhere, and may upload them.
+        Err(RegistryError::Gate(GateError::Denied(_))) => {
+            if let Some(from) = &from {
+                return Ok(refused_mount::session(&repo, from));
+            }
+        }
+        Err(error) => return Err(error.into()),
     }
+
     // An upload starts instead, under the same limits as any other.
     let start = Action::StartUpload { repo: repo.clone() };
     call.transfers.admit(&start, &call.parts.headers, false).await?;
@@ -87,7 +99,7 @@ pub(crate) async fn status(call: AuthorizedRequest, repo: RepoName, session: &st
 
 /// `PATCH` on a session: appends the body. `Content-Range` is optional.
 pub(crate) async fn append(call: AuthorizedRequest, repo: RepoName, session: &str) -> Result<Response<Body>, ApiError> {
-    let id = id(session)?;
+    let id = id_for_bytes(&repo, session)?;
     let (chunk, external_url) = (chunk(&call)?, call.external_url());
     let progress = call.registry.uploads.append(&repo, id, chunk, upload_body(call.body)).await?;
     Ok(accepted(&repo, &progress, external_url.as_deref()))
@@ -96,7 +108,7 @@ pub(crate) async fn append(call: AuthorizedRequest, repo: RepoName, session: &st
 /// `PUT` on a session: appends the body, if there is one, and completes the blob.
 pub(crate) async fn finish(call: AuthorizedRequest, repo: RepoName, session: &str) -> Result<Response<Body>, ApiError> {
     let digest: Digest = call.query.get("digest").ok_or(RouteError::Missing("digest"))?.parse()?;
-    let id = id(session)?;
+    let id = id_for_bytes(&repo, session)?;
     let chunk = chunk(&call)?;
     let wait = call.registry.uploads.finish(&repo, id, digest, chunk, upload_body(call.body)).await?;
     call.registry.uploads.wait_for_copies(&repo, &digest, wait).await;
@@ -119,6 +131,11 @@ fn accepted(repo: &RepoName, progress: &UploadProgress, external_url: Option<&st
 /// Parses a session id. A malformed one gets the same error as an unknown one.
 fn id(session: &str) -> Result<UploadId, RegistryError> {
     session.parse().map_err(|_| RegistryError::UploadUnknown(session.chars().take(64).collect()))
+}
+
+/// Like [`id`], for a request that sends bytes, which is where a client learns that its mount was refused.
+fn id_for_bytes(repo: &RepoName, session: &str) -> Result<UploadId, RegistryError> {
+    refused_mount::error(repo, session).map_or_else(|| id(session), Err)
 }
 
 /// Range and length of the request body. Some clients send a `Content-Range` with the closing PUT although its body is

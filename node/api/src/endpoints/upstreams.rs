@@ -20,6 +20,9 @@ const CONFLICT: ApiRefusal = ApiRefusal(
 const FORCE: ApiParameter =
     ApiParameter::new("force", Flag, "Remove it immediately, and leave its images as they are.");
 
+const UNGATED: ApiParameter =
+    ApiParameter::new("ungated", Flag, "true: create the cache even if a gate of its repositories checks no caches.");
+
 pub const LIST_UPSTREAMS: AdminEndpoint<UpstreamsReport> =
     AdminRoute::new(&Method::GET, "upstreams", "listUpstreams", AdminRight::OBSERVERS)
         .summary("List the upstreams, with their states and imports.")
@@ -29,7 +32,7 @@ pub const LIST_UPSTREAMS: AdminEndpoint<UpstreamsReport> =
 pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
     AdminRoute::new(&Method::PUT, "upstreams", "setUpstream", AdminRight::ADMINS)
         .summary("Sign in at a registry, and make it the upstream of a prefix.")
-        .takes(&[PREFIX, CHECK_ONLY, IF_REVISION])
+        .takes(&[PREFIX, UNGATED, CHECK_ONLY, IF_REVISION])
         .accepts("UpstreamWanted")
         .returns(ALL)
         .refuses(&[BAD_ACCESS, CONFLICT, SETTINGS_CHANGED])
@@ -41,7 +44,10 @@ pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
                 let helper = wanted.credential_helper.clone().unwrap_or_default();
                 let follow = if wanted.follow == Some(true) { "true" } else { "" };
                 let expected = revision_condition(&call.parts.headers);
-                let report = call.registry.upstreams.set(prefix.clone(), wanted, expected, call.is_dry_run()?).await?;
+                let is_ungated = call.flag("ungated")?;
+                let is_dry_run = call.is_dry_run()?;
+                let report =
+                    call.registry.upstreams.set(prefix.clone(), wanted, expected, is_ungated, is_dry_run).await?;
                 // A URL that was refused may contain a password.
                 call.detail.set(&[("prefix", prefix.as_str()), ("url", &url), ("migrate", &migrate)]);
                 call.detail.add(&[("credential_helper", &helper), ("follow", follow)]);

@@ -70,6 +70,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
             | RecoveryCommand::RecordBackup { .. }
             | RecoveryCommand::EndBackups { .. }
             | RecoveryCommand::RepeatDecision(_)
+            | RecoveryCommand::RecordComparison(_)
             | RecoveryCommand::DismissDecisions,
         )
         | Command::RemoveAbandonedIntents

@@ -110,6 +110,8 @@ impl SettingSender<'_> {
             parameters.push(("ungated", "true"));
         }
         parameters.extend(self.is_dry_run.then_some(("all", "true")));
+        // The user has confirmed the final state of the file, of which the node sees only one step.
+        parameters.push(("expire_immutable", "true"));
         parameters.retain(|(key, _)| endpoint.route.declares(key));
         parameters.extend(self.is_dry_run.then_some(("dry_run", "true")));
         self.client.call(endpoint, &parameters).within(TIMEOUT)
