@@ -9,6 +9,7 @@
 //!       "meta.upstream.deleted" repo:8 'r' digest         id of the migration in which a client deleted it
 //!       "meta.upstream.import.pass" prefix                ImportRow
 //!       "meta.upstream.import.list" prefix 0 part:1       lines of `--from`
+//!       "meta.upstream.staged" prefix 0 part:1            lines of an import that has not replaced the current one yet
 //!       "meta.upstream.scope" prefix 0 line               a line of any import of a migration; empty for the catalog
 //!       "meta.upstream.finished"                          the latest FinishedMigrations
 //! ```
@@ -22,7 +23,7 @@ pub use rows::{
     UpstreamChange, UpstreamRow,
 };
 
-use crate::codec::{decode, read};
+use crate::codec::{decode, encode, read};
 use crate::family::Family;
 use crate::gate::GateRow;
 use crate::glob;
@@ -86,6 +87,10 @@ pub fn import_key(prefix: &RepoPrefix) -> Vec<u8> {
 
 pub fn list_keys(prefix: &RepoPrefix) -> Vec<u8> {
     [IMPORTS, b"list", prefix.as_str().as_bytes(), &[0]].concat()
+}
+
+pub fn staged_keys(prefix: &RepoPrefix) -> Vec<u8> {
+    format!("meta.upstream.staged{}\0", prefix.as_str()).into()
 }
 
 /// The name of the encrypted `USER:PASSWORD`.
@@ -361,6 +366,23 @@ pub fn awaiting_manifest(
 /// See [`ViewError`].
 pub fn import(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<ImportRow>, ViewError> {
     read(view, Family::Sys, &import_key(prefix))
+}
+
+/// A number that changes with the settings of an import, and is never 0. Each pass changes the revision of its row, so
+/// this is a hash, short enough for the numbers of JavaScript.
+#[must_use]
+pub fn import_revision(lines: &[String], every_ms: Option<u64>) -> u64 {
+    let hash = Digest::sha256_of(&encode(&(lines, every_ms)));
+    hash.raw()[..6].iter().fold(1, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// Returns the [`import_revision`] of the stored import; 0 if there is none.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn stored_import_revision(view: &dyn View, prefix: &RepoPrefix) -> Result<u64, ViewError> {
+    let Some(row) = import(view, prefix)? else { return Ok(0) };
+    Ok(import_revision(&import_list(view, prefix)?, row.every_ms))
 }
 
 /// Returns the lines that replace the catalog in imports.

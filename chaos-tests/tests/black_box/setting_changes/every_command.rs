@@ -62,7 +62,10 @@ const COMMANDS: &[SetCommand] = &[
     SetCommand {
         subject: "upstream import hub",
         first: "--from FILES/images --every 1h",
-        changes: &[["--every 2h", "--every 1h", "1h -> 2h"]],
+        changes: &[
+            ["--every 2h", "--every 1h", "1h -> 2h"],
+            ["--from FILES/other-images", "--from FILES/images", "library/app -> library/other"],
+        ],
     },
     SetCommand {
         subject: "downstream set out copy",
@@ -151,6 +154,7 @@ impl SetScene {
         std::fs::write(files.path().join("key"), CosignKey::generate().public())?;
         std::fs::write(files.path().join("root"), SigstoreInstance::new("own").trusted_root())?;
         std::fs::write(files.path().join("images"), "library/app")?;
+        std::fs::write(files.path().join("other-images"), "library/other")?;
         std::fs::write(files.path().join("login"), "name:secret")?;
         Ok(Self { cluster, other, files, _master_key: master_key })
     }

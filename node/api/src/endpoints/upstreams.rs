@@ -87,14 +87,15 @@ pub const COMPARE_UPSTREAM: AdminEndpoint<UpstreamsReport> =
 pub const START_IMPORT: AdminEndpoint<UpstreamsReport, ImportRequest> =
     AdminRoute::new(&Method::PUT, "upstreams/import", "startImport", AdminRight::ADMINS)
         .summary("Copy the images of an upstream in the background. The request may have 4 MiB.")
-        .takes(&[PREFIX])
+        .takes(&[PREFIX, IF_REVISION])
         .accepts("UpstreamImportWanted")
         .up_to(4 << 20)
         .returns(ALL)
-        .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT])
+        .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
-                Ok(call.registry.upstreams.import(RepoPrefix::of_query(&call.query)?, Some(wanted)).await?)
+                let expected = revision_condition(&call.parts.headers);
+                Ok(call.registry.upstreams.import(RepoPrefix::of_query(&call.query)?, Some(wanted), expected).await?)
             })
         });
 
@@ -105,5 +106,7 @@ pub const CANCEL_IMPORT: AdminEndpoint<UpstreamsReport> =
         .returns(ALL)
         .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT])
         .handled_by(|call, (), ()| {
-            Box::pin(async move { Ok(call.registry.upstreams.import(RepoPrefix::of_query(&call.query)?, None).await?) })
+            Box::pin(async move {
+                Ok(call.registry.upstreams.import(RepoPrefix::of_query(&call.query)?, None, None).await?)
+            })
         });

@@ -198,7 +198,9 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
         every_ms: old.value(args.every.map(milliseconds), |old| old.every_ms),
     };
 
-    let started = client.call(&START_IMPORT, &[("prefix", prefix)]).body(&wanted).await?;
+    let revision = find(&listed.data, prefix).and_then(|upstream| upstream.import_revision);
+    let request = client.call(&START_IMPORT, &[("prefix", prefix)]).body(&wanted);
+    let started = request.if_match(revision.map(|revision| format!("\"{revision}\""))).await?;
     old.print(&args.query, Some(&wanted))?;
     if !args.wait {
         let line = "the import runs; `portolan upstream ls` shows its progress";

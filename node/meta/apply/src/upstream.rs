@@ -14,7 +14,7 @@ use portolan_meta::gate::{GateRefusal, TagEvidence, gates, quarantine_within};
 use portolan_meta::immutable::immutable;
 use portolan_meta::key;
 use portolan_meta::keyring::Sealed;
-use portolan_meta::level::{FLEETS, UPSTREAM_RECORDS, level};
+use portolan_meta::level::{EXCLUSIVE_CHANGES, FLEETS, UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
@@ -83,6 +83,10 @@ pub(super) fn change(
         (UpstreamChange::Following { run, change }, Some(row)) => return follow::change(tx, &row, *run, change),
         (UpstreamChange::AcceptOlderSource, Some(row)) => {
             return crate::level::from(tx, FLEETS, |tx| follow::accept_older_source(tx, &row));
+        }
+        (UpstreamChange::StageImportList { part, lines }, _) => return stage_import_list(tx, prefix, *part, lines),
+        (UpstreamChange::ReplaceImport { parts, every_ms, revision, expected }, _) => {
+            return replace_import(tx, prefix, (*parts, *every_ms, *revision), *expected);
         }
         (UpstreamChange::CancelImport, _) => cancel_import(tx, prefix)?,
         (UpstreamChange::SetImportList { part, lines }, Some(row)) => {
@@ -289,8 +293,45 @@ fn store_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix, row: ImportR
     tx.put(Family::Sys, upstream::import_key(prefix), &ImportRow { revision: tx.index, ..row });
 }
 
+fn stage_import_list(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    part: u8,
+    lines: &[String],
+) -> Result<Outcome, ViewError> {
+    crate::level::from(tx, EXCLUSIVE_CHANGES, |tx| {
+        tx.put(Family::Sys, [upstream::staged_keys(prefix), vec![part]].concat(), &lines);
+        Ok(Outcome::Done)
+    })
+}
+
+fn replace_import(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    (parts, every_ms, revision): (u8, Option<u64>, u64),
+    expected: Option<u64>,
+) -> Result<Outcome, ViewError> {
+    crate::level::from(tx, EXCLUSIVE_CHANGES, |tx| {
+        let keys = upstream::staged_keys(prefix);
+        let staged = query::list(tx.view(), Family::Sys, &keys, None, parts.into(), |_, part: Vec<String>| Some(part))?;
+        let current = upstream::stored_import_revision(tx.view(), prefix)?;
+        let is_own_list = upstream::import_revision(&staged.concat(), every_ms) == revision;
+        if !is_own_list || crate::level::is_outdated(tx.view(), expected, current)? {
+            return refused(Refusal::RevisionChanged);
+        }
+
+        cancel_import(tx, prefix)?;
+        for (part, lines) in (0..parts).zip(&staged) {
+            tx.put(Family::Sys, [upstream::list_keys(prefix), vec![part]].concat(), lines);
+        }
+        store_import(tx, prefix, ImportRow { every_ms, began_ms: tx.now_ms, ..ImportRow::default() });
+        Ok(Outcome::Done)
+    })
+}
+
 fn cancel_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix) -> Result<(), ViewError> {
     tx.delete(Family::Sys, upstream::import_key(prefix));
+    tx.delete_below(&upstream::staged_keys(prefix), MAX_LISTED)?;
     tx.delete_below(&upstream::list_keys(prefix), MAX_LISTED).map(drop)
 }
 

@@ -235,4 +235,19 @@ pub enum UpstreamChange {
     /// Lets a site follow a source that is older than what it has seen. Requires level 5. From level 6 on, the site also
     /// gives up the orders that its hub has lost.
     AcceptOlderSource,
+    /// Stores a part of the list for the next [`Self::ReplaceImport`]. The import does not change. Requires level 6.
+    StageImportList {
+        part: u8,
+        lines: Vec<String>,
+    },
+    /// Replaces the import of a cache in one step, with the first `parts` staged parts as its list. Requires level 6.
+    ReplaceImport {
+        parts: u8,
+        every_ms: Option<u64>,
+        /// The [revision](crate::upstream::import_revision) of the new settings. It differs if another client has staged
+        /// a part meanwhile.
+        revision: u64,
+        /// The change is refused unless the old settings have this revision; 0 if there must be no import.
+        expected: Option<u64>,
+    },
 }

@@ -16,7 +16,7 @@ use portolan_meta::access::find_grant;
 use portolan_meta::gate::gates;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::keyring::sealed;
-use portolan_meta::level::{FLEETS, SITE_RESIDENCY, SITES, UPSTREAM_RECORDS, UPSTREAMS};
+use portolan_meta::level::{EXCLUSIVE_CHANGES, FLEETS, SITE_RESIDENCY, SITES, UPSTREAM_RECORDS, UPSTREAMS, level};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{NodeRow, Role};
 use portolan_meta::site;
@@ -169,11 +169,38 @@ impl Upstreams {
         self.at(prefix)
     }
 
-    /// Replaces the import of an upstream, or cancels it.
-    pub fn import(&self, prefix: RepoPrefix, wanted: Option<ImportRequest>) -> UpstreamsAnswer<'_> {
+    /// Replaces the import of an upstream, or cancels it. With `expected`, the import of a cache must still have that
+    /// revision.
+    pub fn import(
+        &self,
+        prefix: RepoPrefix,
+        wanted: Option<ImportRequest>,
+        expected: Option<u64>,
+    ) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
             let upstream = self.current(&prefix).await?;
             wanted.iter().try_for_each(|wanted| check_import(&upstream.row, wanted))?;
+
+            let is_cache = !upstream.row.migrates;
+            let current = upstream.read(|view| upstream::stored_import_revision(view, &prefix))?;
+            if is_cache && expected.is_some_and(|expected| expected != current) {
+                return Err(RegistryError::SettingsChanged);
+            }
+
+            let is_atomic = is_cache && upstream.read(level)? >= EXCLUSIVE_CHANGES;
+            if let Some(ImportRequest { from, every_ms }) = wanted.as_ref().filter(|_| is_atomic) {
+                let staged = try_join_all((0..).zip(from.chunks(LINES_PER_PART)).map(|(part, lines)| {
+                    upstream.change(UpstreamChange::StageImportList { part, lines: lines.to_vec() })
+                }))
+                .await?;
+
+                let parts = u8::try_from(staged.len()).unwrap_or(u8::MAX);
+                let every_ms = *every_ms;
+                let revision = upstream::import_revision(from, every_ms);
+                upstream.change(UpstreamChange::ReplaceImport { parts, every_ms, revision, expected }).await?;
+                return self.report().await;
+            }
+
             upstream.change(UpstreamChange::CancelImport).await?;
             if let Some(ImportRequest { from, every_ms }) = wanted {
                 let parts = (0..).zip(from.chunks(LINES_PER_PART));
@@ -349,6 +376,7 @@ impl Upstream {
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
         // Commands poll the report of a migration, whose list may be long.
         let from = if row.migrates { Vec::new() } else { self.read(|view| upstream::import_list(view, &row.prefix))? };
+        let import_revision = pass.as_ref().map_or(0, |pass| upstream::import_revision(&from, pass.every_ms));
         let now_ms = self.node.state.reader.now_ms();
         let has_counts = self.is_upgraded()?;
         let import = |pass: ImportRow| ImportReport {
@@ -397,6 +425,7 @@ impl Upstream {
                 .as_ref()
                 .map(|pass| ImportRequest { from, every_ms: pass.every_ms })
                 .filter(|_| !row.migrates),
+            import_revision: (!row.migrates).then_some(import_revision),
             import: pass.map(import),
             last_failure: health.last_failure,
             platforms_wait: health.platforms_wait,

@@ -196,6 +196,9 @@ pub struct UpstreamReport {
     pub last_miss_at: Option<String>,
     /// What a cache imports.
     pub import_settings: Option<ImportRequest>,
+    /// The revision of `import_settings`, for the `If-Match` of the next import; 0 without an import, `null` for a
+    /// migration.
+    pub import_revision: Option<u64>,
     /// The current or last pass of its import.
     pub import: Option<ImportReport>,
     /// The last image that could not be fetched within an hour, with the reason.

@@ -4,7 +4,7 @@ use super::world::{World, digest, image, index, raised, repo, tag};
 use portolan_meta::command::{Command, DeletionCommand, TrashedTag};
 use portolan_meta::events::{self, EventCause};
 use portolan_meta::limits::{AWAITED_AT_ONCE, TAG_HISTORY_MS};
-use portolan_meta::outcome::Outcome;
+use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
@@ -133,5 +133,27 @@ fn a_platform_gets_an_edge_from_each_of_many_indexes_that_await_it() {
 
         let indexes = query::parents(&world.state, ChildKind::Manifest, &digest("platform"), place(&world).repo, 1_000);
         assert_eq!(indexes.unwrap().len(), expected);
+    }
+}
+
+#[test]
+fn an_import_is_replaced_whole_and_undoes_no_concurrent_change() {
+    let mut world = with_upstream(6, false);
+    let prefix = RepoPrefix::default();
+    let changed = Outcome::Refused(Refusal::RevisionChanged);
+    let of_a = upstream::import_revision(&["a".to_owned()], None);
+
+    for (staged, wanted, expected, outcome, stored) in [
+        ("a", "a", 0, Outcome::Done, "a"),
+        ("b", "b", 0, changed.clone(), "a"),
+        ("c", "b", of_a, changed, "a"),
+        ("b", "b", of_a, Outcome::Done, "b"),
+    ] {
+        change(&mut world, UpstreamChange::StageImportList { part: 0, lines: vec![staged.to_owned()] });
+        let revision = upstream::import_revision(&[wanted.to_owned()], None);
+        let replace = UpstreamChange::ReplaceImport { parts: 1, every_ms: None, revision, expected: Some(expected) };
+
+        assert_eq!(world.run(1, Command::Upstream { prefix: prefix.clone(), change: Box::new(replace) }), outcome);
+        assert_eq!(upstream::import_list(&world.state, &prefix).unwrap(), [stored]);
     }
 }
