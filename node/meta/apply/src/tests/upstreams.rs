@@ -138,7 +138,7 @@ fn a_platform_gets_an_edge_from_each_of_many_indexes_that_await_it() {
 
 #[test]
 fn an_import_is_replaced_whole_and_undoes_no_concurrent_change() {
-    let mut world = with_upstream(6, false);
+    let mut world = raised(with_upstream(4, false), 6);
     let prefix = RepoPrefix::default();
     let changed = Outcome::Refused(Refusal::RevisionChanged);
     let of_a = upstream::import_revision(&["a".to_owned()], None);
