@@ -248,6 +248,8 @@ fn members() -> Result<Vec<SabotageCase>> {
     let drained = [(1, 11, eu_west), (1, 11, us_east), (4, 10, "drain ap-south-1")];
     let mut last = changing("sabotage-last-copies", "nodes drop the last copies", Mix::writes(), &drained)?;
     last.disk = Disk::Forgetting;
+    // By default, the mirror of each upload would be a second copy.
+    last.policies = vec![("plain", json!({"ack": {"regions": 1, "copies": 1}}))];
     let voter = [(3, 10, "drain eu-west-1")];
     let mut votes = changing("sabotage-votes", "votes are dropped before they move", Mix::tags(), &voter)?;
     (votes.nodes_per_region, votes.bounds.voters, votes.plan.pause) = (2, 3, CALM);

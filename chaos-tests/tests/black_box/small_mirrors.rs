@@ -87,6 +87,8 @@ async fn an_upload_makes_one_call_to_its_mirror_and_that_node_no_fetch() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_durable_blob_and_a_push_that_waits_for_one_region_get_no_mirror() -> Result<()> {
     let cluster = start(&[]).await?;
+    cluster.command(OWNER, &["repo", "set", "plain", "--ack-regions", "1", "--ack-copies", "1"]).await?;
+
     let client = cluster.registry(OWNER);
     let image = Image::seeded(1, &[100]);
     client.push(REPO, "v1", &image).await?;

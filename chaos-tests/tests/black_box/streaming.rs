@@ -4,6 +4,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool, wait};
+use serde_json::json;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
@@ -12,6 +13,11 @@ const REPO: &str = "streaming/blobs";
 const FETCHED: &str = "portolan_replication_fetched_bytes_total";
 const MIB: u64 = 1 << 20;
 const WITHIN: Duration = Duration::from_secs(180);
+
+/// Lets a push end before any other node has its blob.
+async fn require_one_copy(cluster: &Cluster) -> Result<()> {
+    cluster.set_repos(0, REPO, &json!({"ack": {"regions": 1, "copies": 1}})).await
+}
 
 /// Pulls until a response is complete. All others must have been cut or refused.
 async fn pull_until_complete(cluster: &Cluster, node: usize, blob: &LargeBlob) -> Result<()> {
@@ -71,6 +77,8 @@ async fn a_pull_survives_the_death_of_its_source() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_another_holder_a_pull_is_truncated_and_the_transfer_resumes() -> Result<()> {
     let mut cluster = Cluster::start(Options::patient()).await?;
+    require_one_copy(&cluster).await?;
+
     let blob = LargeBlob::new(2, 256);
     blob.push(&cluster.nodes()[0], REPO).await?;
     let reader = cluster.nodes()[2].clone();
@@ -158,6 +166,8 @@ async fn a_node_without_disk_space_streams_a_blob_without_storing_it() -> Result
     })
     .await?;
     assert_eq!(cluster.nodes()[1].data, disk.path());
+    require_one_copy(&cluster).await?;
+
     let blob = LargeBlob::new(5, 300);
     blob.push(&cluster.nodes()[0], REPO).await?;
     // A part of the file fits at first. Its readers must not notice that the node removes it.

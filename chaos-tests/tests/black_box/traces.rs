@@ -9,6 +9,7 @@ use portolan_test_kit::otlp::{Collector, Span};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use reqwest::header::CONTENT_TYPE;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,6 +59,10 @@ fn find_span<'a>(spans: &'a [Span], name: &str, node: &str) -> &'a Span {
     spans.iter().find(|span| span.name == name && span.node == node).expect("it is part of the shape")
 }
 
+async fn require_one_copy(cluster: &Cluster, at: usize) -> Result<()> {
+    cluster.set_repos(at, REPO, &json!({"ack": {"regions": 1, "copies": 1}})).await
+}
+
 async fn push_blobs(registry: &Registry, image: &Image) -> Result<()> {
     for blob in image.blobs() {
         registry.push_blob(REPO, blob).await?;
@@ -74,6 +79,9 @@ async fn a_push_to_a_follower_is_one_trace_across_all_voters() -> Result<()> {
     let image = Image::seeded(1, &[10_000]);
     let leader = cluster.leader().await?;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    // Otherwise the trace would sometimes include a wait for the copies in a second region.
+    require_one_copy(&cluster, follower).await?;
+
     let registry = cluster.registry(follower);
     push_blobs(&registry, &image).await?;
     registry.push_manifest(REPO, "v1", MANIFEST, &image.manifest).await?;
@@ -122,6 +130,9 @@ async fn a_streamed_pull_is_one_trace_across_reader_and_holder() -> Result<()> {
     environment.push(("RUST_LOG", "error".to_owned()));
     let mut cluster = Cluster::start(Options { environment, ..Options::default() }).await?;
     let (holder, reader) = (cluster.nodes()[0].clone(), cluster.nodes()[2].clone());
+    // Otherwise each push would wait until the reader has its blob.
+    require_one_copy(&cluster, 0).await?;
+
     // The reader would also ask this node if the holder is slow.
     cluster.terminate(1).await?;
     // During the transfer of this blob, the node fetches others only for pulls.

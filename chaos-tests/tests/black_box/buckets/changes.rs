@@ -40,6 +40,9 @@ async fn a_known_bucket_keeps_its_options_and_gets_its_marker_back_only_with_its
     let (image, url, direct) = (Image::seeded(1, &[1_200_000]), Minio::url(REGION), minio.direct_endpoint());
     cluster.registry(0).push(REPO, "v1", &image).await?;
     wait_in_bucket(&cluster).await?;
+
+    // The status names regions with one node only while pushes wait for one region.
+    cluster.set_repos(0, "", &json!({"ack": {"regions": 1, "copies": 1}})).await?;
     wait_text(&cluster, "/api/v1/cluster", "only one full node in us-east:").await?;
 
     // The node of the other region delegates the check.

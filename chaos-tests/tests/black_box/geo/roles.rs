@@ -68,7 +68,7 @@ async fn two_regions_and_a_witness_survive_the_loss_of_either_region() -> Result
         images.push((format!("before-{lost}"), image));
         let (tag, image) = &images[images.len() - 1];
         push(&geo, witness, tag, image).await?;
-        // The default acknowledges a push with the copies of one region.
+        // A push during the previous loss has waited for only one region.
         for (tag, _) in &images {
             geo.get_admin(witness, &format!("wait?image={REPO}:{tag}&regions={left}&timeout=60s")).await?;
         }

@@ -7,6 +7,7 @@ use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::large_blob::LargeBlob;
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
+use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -112,6 +113,8 @@ async fn concurrent_cold_pulls_share_one_transfer_even_if_a_node_is_killed() -> 
     let seed = seed();
     let far = geo.regions().await?[1].clone();
     let nodes: Vec<_> = geo.nodes_of(&far).into_iter().map(|at| (at, geo.node(at).clone())).collect();
+    // By default, a push would wait for the isolated region and send it a mirror.
+    geo.set_repos(geo.cluster.leader().await?, REPO, &json!({"ack": {"regions": 1, "copies": 2}})).await?;
 
     let blob = LargeBlob::new(seed, SIZE_MIB);
     let before = push_cold_blob(&geo, &far, blob).await?;
