@@ -60,6 +60,9 @@ pub async fn measure(folder: &Path, encoder: &str) -> Result<()> {
 
 async fn to_region(old: &Image, new: &Image) -> Result<Delivery> {
     let geo = Geo::start(TOPOLOGY, Plan { nodes_per_region: 1, ..Plan::default() }).await?;
+    // By default, a push would wait for the slow link, and a large layer would time out.
+    geo.command(0, &["repo", "set", APP, "--ack-regions", "1", "--ack-copies", "1"]).await?;
+
     let deliver = async |tag, image| -> Result<()> {
         geo.cluster.admin_registry(0, CAUGHT_UP_WITHIN).push(APP, tag, image).await?;
         Ok(geo.cluster.admin_registry(1, CAUGHT_UP_WITHIN).pull_and_compare(APP, tag, image).await?)
