@@ -10,6 +10,7 @@ use portolan_meta::limits::QUARANTINED_PLATFORMS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
+use portolan_meta::short_name::other_name;
 use portolan_meta::site::sites;
 use portolan_meta::upstream::{is_stored, upstream_of, upstreams};
 use portolan_meta::view::{View, ViewError};
@@ -184,7 +185,12 @@ fn uncovered_copies(
 ) -> Result<RemainingCopies, ViewError> {
     RemainingCopies::find(view, &row.image, &row.platforms, readable, |name, digest, state| {
         let is_hidden = !is_in_repository && !readable.iter().any(|prefix| prefix.covers(name));
-        let is_covered = row.prefix.covers(name) || gate::quarantine(view, name, digest)?.is_some();
+
+        // A cache refuses an image under its short and its long name, whichever has the quarantine.
+        let mut is_covered = false;
+        for name in [name].into_iter().chain(&other_name(view, name)?) {
+            is_covered |= row.prefix.covers(name) || gate::quarantine(view, name, digest)?.is_some();
+        }
         Ok(is_hidden || is_covered || state == ManifestState::Trashed)
     })
 }
