@@ -107,4 +107,10 @@ use_the_directory() {
     refused 'wrong name' portolan login "$REGISTRY" -u dev --password-stdin <<<wrong
     portolan login "$REGISTRY" -u dev --password-stdin <bind
     check_roles
+
+    # The login is a token, so a logout also ends its copies.
+    cp -r "$DOCKER_CONFIG" copied
+    DOCKER_CONFIG=copied portolan whoami | has 'user dev'
+    portolan logout | has "removed the login for $REGISTRY"
+    DOCKER_CONFIG=copied refused 'requires credentials' portolan whoami
 }

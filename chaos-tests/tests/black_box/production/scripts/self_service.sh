@@ -73,11 +73,11 @@ use_the_command_line() {
     refused 'your last login was at' portolan image promote shop/app:cli staging.example.org:5000/shop/app:v9
     refused 127.0.0.1:5000 portolan cluster status --token-file /mnt/webhook.secret
 
+    # The login is a secret, which a logout does not revoke.
     mkdir -p copied
     cp "${DOCKER_CONFIG:-$HOME/.docker}/config.json" copied/
-    DOCKER_CONFIG=copied portolan whoami --server "$REGISTRY" --ca /mnt/downloaded.crt | has 'user dev'
     portolan logout | has "removed the login for $REGISTRY"
-    DOCKER_CONFIG=copied refused 'requires credentials' portolan whoami --server "$REGISTRY" --ca /mnt/downloaded.crt
+    DOCKER_CONFIG=copied portolan whoami --server "$REGISTRY" --ca /mnt/downloaded.crt | has 'user dev'
     refused 127.0.0.1:5000 portolan whoami
     refused 'requires credentials' portolan whoami --server "$REGISTRY" --ca /mnt/downloaded.crt
     refused 'denied' pull shop/app:cli
