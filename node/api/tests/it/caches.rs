@@ -89,6 +89,17 @@ async fn a_narrowed_cache_serves_no_excluded_image_until_it_is_widened() {
     select("open").await;
     let mount = client.send("POST", &format!("/v2/app/blobs/uploads/?mount={layer}&from=cache/private")).await;
     assert_eq!(mount.status(), 202, "an upload begins instead");
+
+    let empty = json!({"url": origin.client(1).url(""), "only": [""]});
+    assert!(refusal(&client, "upstreams?prefix=cache", &empty, 400).await.contains("empty pattern"));
+
+    // The removal would leave the excluded image to all readers: with force, or because it is held.
+    let remove = async |query: &str| client.send("DELETE", &format!("/api/v1/upstreams?prefix=cache{query}")).await;
+    assert_eq!(remove("&dry_run=true").await.status(), 200);
+    assert_eq!(remove("&force=true").await.status(), 409);
+
+    client.change("POST", "holds?prefix=cache/private", &json!({"name": "prod", "images": ["v1"]})).await;
+    assert!(remove("").await.text().await.unwrap().contains(&format!("--only excludes cache/private@{image}")));
     server.stop().await;
     origin.stop().await;
 }

@@ -1,5 +1,6 @@
 //! Sets, lists and removes upstreams, and starts imports.
 
+use crate::exposure::{check_gates, check_readers, check_removal};
 use crate::follow;
 use crate::import::CATALOG;
 use crate::import_list::ImportLine;
@@ -12,16 +13,12 @@ use crate::site_settings::{checked_following, deselected, ignores_residency, res
 use crate::table::Upstreams;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
-use portolan_meta::access::find_grant;
-use portolan_meta::gate::gates;
-use portolan_meta::id::PrincipalId;
 use portolan_meta::keyring::sealed;
 use portolan_meta::level::{EXCLUSIVE_CHANGES, FLEETS, SITE_RESIDENCY, SITES, UPSTREAM_RECORDS, UPSTREAMS, level};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::row::{NodeRow, Role};
+use portolan_meta::row::NodeRow;
 use portolan_meta::site;
 use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
-use portolan_meta::view::View;
 use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
@@ -217,7 +214,12 @@ impl Upstreams {
     /// Begins the end of an upstream. With `force`, removes it immediately and leaves its images as they are.
     pub fn remove(&self, prefix: RepoPrefix, force: bool, is_dry_run: bool) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
-            let (own, mut incomplete) = (self.current(&prefix).await?, Vec::new());
+            let own = self.current(&prefix).await?;
+            let row = own.row.clone();
+            let state = self.node.state.reader.local();
+            self.node.state.long_reads.run(move || state.read(|view| check_removal(view, &row, force))).await??;
+
+            let mut incomplete = Vec::new();
             if force {
                 for row in own.read(|view| upstream::pending(view, &prefix, None, 1_000))? {
                     if !own.read(|view| upstream::missing_children(view, &prefix, &row.repo, &row.digest))?.is_empty() {
@@ -434,50 +436,6 @@ impl Upstream {
     }
 }
 
-/// Refuses a new cache whose images would bypass a gate of their prefix.
-fn check_gates(view: &dyn View, old: Option<&UpstreamRow>, new: &UpstreamRow) -> Result<(), RegistryError> {
-    if !new.is_plain_cache() || old.is_some_and(UpstreamRow::is_plain_cache) {
-        return Ok(());
-    }
-
-    let bypassed = gates(view)?.into_iter().find(|gate| gate.caches.is_none() && gate.prefix.overlaps(&new.prefix));
-    let Some(gate) = bypassed else { return Ok(()) };
-
-    let prefix = gate.prefix.as_argument();
-    let reason = format!(
-        "the gate of {prefix} checks no caches, so pulls through this cache would bypass it; first run `portolan gate \
-         set {prefix} --caches moves`, or give --ungated to `portolan upstream set`"
-    );
-    Err(UpstreamError::Conflict(reason).into())
-}
-
-/// Refuses to begin serving all images of a login to anonymous clients. The new settings have a login.
-fn check_readers(
-    view: &dyn View,
-    old: Option<&UpstreamRow>,
-    new: &UpstreamRow,
-    now_ms: u64,
-) -> Result<(), RegistryError> {
-    let public = find_grant(view, &[PrincipalId::ANYONE], &new.prefix, Role::Reader, now_ms)?;
-    if public.is_none() || !new.is_unlimited_cache() {
-        return Ok(());
-    }
-
-    // Such a cache of an earlier version still has to get a new password.
-    if let Some(old) = old.filter(|old| old.origin == new.origin && old.namespace == new.namespace)
-        && old.shares_whole_login(view)?
-    {
-        return Ok(());
-    }
-
-    let reason = format!(
-        "anyone may read {}, so clients without credentials would get every image that the login can pull, also \
-         private ones; name the wanted repositories with --only, such as 'library/*', or '*' for all",
-        new.prefix.as_argument()
-    );
-    Err(UpstreamError::Conflict(reason).into())
-}
-
 fn import_report(ImportRow { is_last, began_ms, ended_ms, progress, .. }: ImportRow, now_ms: u64) -> ImportReport {
     let total_ms = (now_ms.saturating_sub(began_ms) * 1_000).checked_div(progress.permille);
     let compared = is_last.then_some(TagComparison {
@@ -526,6 +484,10 @@ fn check_import(row: &UpstreamRow, ImportRequest { from, every_ms }: &ImportRequ
 
 fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {
     let connection = checked_connection(&wanted.url, &wanted.allow_hosts)?;
+    if wanted.only.iter().any(String::is_empty) {
+        return Err(UpstreamError::invalid("only", "an empty pattern matches no repository; give '*' for all"));
+    }
+
     let time = |field, value: Option<u64>, default| {
         Some(value.unwrap_or(default))
             .filter(|ms| (1..=3_650 * DAY_MS).contains(ms))

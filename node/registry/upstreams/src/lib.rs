@@ -10,7 +10,7 @@
 //! Reading order: `upstream` with `flights` and `questions`; `resolver`; `gated`, which moves tags; `downloads` with
 //! `download_task` and `feed`; `lists`; `barred`; `requests`, which the API calls; `import_list`, `import_plan`,
 //! `import_repo` and `import`; `follow`, which makes a cache a site, and `delta_download`; `upkeep` with `chores` and
-//! `eviction`; `table`; `admin` with `site_settings` and `report`.
+//! `eviction`; `table`; `admin` with `exposure`, `site_settings` and `report`.
 
 mod admin;
 mod barred;
@@ -19,6 +19,7 @@ mod delta_download;
 mod download_task;
 mod downloads;
 mod eviction;
+mod exposure;
 mod feed;
 mod flights;
 mod follow;

@@ -47,6 +47,9 @@ impl PlanChecks<'_> {
             let mistakes = match name.kind {
                 _ if problems.is_full() => return,
                 SettingKind::Robot | SettingKind::Group => self.of_account(name, entry, old),
+                SettingKind::Role(Role::Reader) if name.name == "anyone" && old.is_none() => {
+                    Vec::from_iter(self.of_public_prefix(&name.prefix).map(|text| ("", text)))
+                }
                 SettingKind::Role(role) => Vec::from_iter(self.of_role(name, role).map(|text| ("", text))),
                 SettingKind::Gate => self.of_gate(name, entry, old),
                 SettingKind::Import => Vec::from_iter(self.of_import(name, entry).map(|text| ("", text))),
@@ -181,6 +184,18 @@ impl PlanChecks<'_> {
         }
         let home = account?.parsed("home", RepoPrefix::parse)?;
         (!home.contains(prefix)).then(|| format!("{name} can have roles only below its home {home}"))
+    }
+
+    /// The node refuses this too, but its dry run does not know the caches that the file adds or changes.
+    fn of_public_prefix(&self, prefix: &RepoPrefix) -> Option<String> {
+        let has_login = |cache: &SettingEntry| cache.has("credentials") || cache.has("credential_helper");
+        let (name, _) = self.plan.target.iter().find(|(name, entry)| {
+            let is_cache_below = name.kind == SettingKind::Upstream && prefix.contains(&name.prefix);
+            is_cache_below && has_login(entry) && !entry.has("follow") && !entry.has("only")
+        })?;
+        Some(format!(
+            "anyone could pull every image of the login of {name}; give that cache a key such as only = [\"*\"]"
+        ))
     }
 
     fn of_gate(&self, name: &SettingName, entry: &SettingEntry, old: Option<&SettingEntry>) -> KeyMistakes {

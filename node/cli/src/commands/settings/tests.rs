@@ -222,6 +222,18 @@ fn a_new_gate_gets_the_defaults_and_a_stored_one_keeps_none() {
 }
 
 #[test]
+fn a_file_makes_a_cache_with_a_login_public_only_with_a_selection() {
+    let cache = "[prefixes.hub]\nupstream.url = 'https://docker.io'\nupstream.credential_helper = 'ecr'\n";
+    let public = format!("{cache}roles.reader = ['anyone']\n");
+
+    for before in ["", cache] {
+        assert!(problems(before, &public).contains("every image of the login"), "{before}");
+        assert_eq!(problems(before, &format!("{public}upstream.only = ['library/*']")), "");
+    }
+    assert_eq!(problems(&public, &public), "", "a stored combination stays");
+}
+
+#[test]
 fn a_gate_above_a_new_cache_checks_it_unless_the_file_says_none() {
     let gate = "prefixes.hub.gate.deny_severity = ['high']\n";
     let cache = |name: &str| format!("prefixes.'hub/{name}'.upstream.url = 'https://docker.io'\n");
