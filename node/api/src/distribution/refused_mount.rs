@@ -32,7 +32,8 @@ pub(super) fn error(repo: &RepoName, id: &str) -> Option<RegistryError> {
     let reason = format!(
         "the blobs of {from} must stay in the regions of its never-outside setting, but {repo} may store them \
          elsewhere; restrict {repo} to the regions that `portolan repo show {from}` prints, or choose another \
-         destination"
+         destination. If the blob is a public base layer, first copy the base image from its original registry to an \
+         unrestricted repository, for example with `crane copy`"
     );
     Some(GateError::Denied(reason).into())
 }

@@ -51,6 +51,10 @@ pub async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
     if std::env::var_os("PORTOLAN_USER").is_some_and(|name| !name.is_empty()) {
         eprintln!("warning: commands still sign in with PORTOLAN_USER; unset it");
     }
+    if removed.passwords.iter().any(|password| sign_in_claims(password).is_none()) {
+        eprintln!("note: the login had a password or a secret instead of a token, so copies of the login still work");
+    }
+
     let registry = &names[0];
     let text = match removed.files.as_slice() {
         files if args.json => json!({ "registry": registry, "files": files, "unrevoked": unrevoked }).to_string(),

@@ -5,7 +5,7 @@ use super::tree::{Tree, Violation};
 use std::cmp::Ordering;
 
 /// The number of such statements in the workspace, including its tests. Never raise it.
-const REMAINING: usize = 2_609;
+const REMAINING: usize = 2_607;
 
 /// Reports any other count than [`REMAINING`]. A lower one has to be recorded, or it would leave room for new statements.
 pub(crate) fn packed_statements(tree: &Tree) -> Vec<Violation> {

@@ -52,13 +52,16 @@ pub(super) struct LiveRegistry {
 
 impl LiveRegistry {
     /// # Errors
-    /// The node does not answer.
+    /// The node does not answer, or the credentials cannot read images.
     pub(super) async fn open(client: &NodeClient) -> Result<Self, CommandError> {
+        client.require_account("a comparison reads and pushes images").await?;
+
         let (connection, authorization) = client.for_images().await?;
         let cluster = client.cluster().await?.data;
         let recovery = client.call(&READ_RECOVERY, &[]).await?.data;
         let recovered_ms = recovery.recovered_at.as_deref().and_then(parse_moment).unwrap_or(0);
-        let (cluster_id, client) = (cluster.cluster_id, client.clone());
+        let cluster_id = cluster.cluster_id;
+        let client = client.clone();
         Ok(Self { cluster_id, recovered_ms, folder_keys: Arc::new(|_| None), connection, client, authorization })
     }
 
