@@ -205,10 +205,13 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     if !data.unreadable.is_empty() {
         text.push_str(&format!("\n\n{}", render_unreadable(&data.unreadable)));
     }
-    let (kept, undone): (Vec<_>, Vec<_>) = data.later.decisions.iter().partition(|decision| decision.repeated);
+
+    let (kept, lacking): (Vec<_>, Vec<_>) = data.later.decisions.iter().partition(|decision| decision.repeated);
+    let (manual, undone): (Vec<_>, Vec<_>) = lacking.into_iter().partition(|decision| decision.problem.is_some());
     for (heading, decisions) in [
         ("these later decisions stay in effect:", kept),
         ("these later decisions are undone; `portolan cluster recover --decisions` repeats them:", undone),
+        ("these later decisions are undone, and only you can repeat them:", manual),
     ] {
         if !decisions.is_empty() {
             text.push_str(&format!("\n\n{}", render_decisions(heading, decisions)));
