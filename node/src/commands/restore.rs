@@ -19,7 +19,7 @@ use crate::commands::backup::error::BackupError;
 use crate::commands::backup::keys::CommandKeys;
 use bucket::RestoreBucket;
 use cluster::{RestoredCluster, restore_cluster};
-use data::RestoredData;
+use data::{LaterDecisions, RestoredData};
 use keys::RestoreSource;
 use portolan_cli::cli::{NewNodeArgs, RestoreArgs};
 use portolan_cli::commands::decisions::{describe_loss, render_decisions};
@@ -206,7 +206,18 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
         text.push_str(&format!("\n\n{}", render_unreadable(&data.unreadable)));
     }
 
-    let (kept, lacking): (Vec<_>, Vec<_>) = data.later.decisions.iter().partition(|decision| decision.repeated);
+    text.push_str(&describe_decisions(&data.later));
+    let since = rfc3339(data.later.until_ms.unwrap_or(data.at_ms));
+    text.push_str(&format!("\n\n{}\n", describe_loss(data.mode.name(), &since)));
+    text.push_str("stop nodes of the old cluster that still run: clients may reach them\n");
+    text
+}
+
+/// The protective decisions after the restored time, each paragraph after a blank line.
+fn describe_decisions(later: &LaterDecisions) -> String {
+    let mut text = String::new();
+
+    let (kept, lacking): (Vec<_>, Vec<_>) = later.decisions.iter().partition(|decision| decision.repeated);
     let (manual, undone): (Vec<_>, Vec<_>) = lacking.into_iter().partition(|decision| decision.problem.is_some());
     for (heading, decisions) in [
         ("these later decisions stay in effect:", kept),
@@ -217,11 +228,8 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
             text.push_str(&format!("\n\n{}", render_decisions(heading, decisions)));
         }
     }
-    for part in data.later.not_examined() {
+    for part in later.not_examined() {
         text.push_str(&format!("\n\nnot examined: {part}"));
     }
-    let since = rfc3339(data.later.until_ms.unwrap_or(data.at_ms));
-    text.push_str(&format!("\n\n{}\n", describe_loss(data.mode.name(), &since)));
-    text.push_str("stop nodes of the old cluster that still run: clients may reach them\n");
     text
 }

@@ -17,7 +17,7 @@ use portolan_meta::view::ViewError;
 use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{DownstreamError, RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
-use portolan_registry_remote::options::{check_login, check_rate, check_size, checked_connection};
+use portolan_registry_remote::options::{check_login, check_patterns, check_rate, check_size, checked_connection};
 use portolan_registry_sites::SitesSubject;
 use std::sync::Arc;
 
@@ -32,6 +32,7 @@ impl DownstreamSettings {
 
     fn into_row(self, name: DownstreamName) -> Result<DownstreamRow, UpstreamError> {
         check_rate(self.bytes_per_second)?;
+        check_patterns(&self.only)?;
         let address = checked_connection(&self.url, &self.allow_hosts)?;
         let tags = self.tags.as_deref().map(TagPattern::parse).transpose();
 

@@ -108,6 +108,14 @@ pub fn check_size(row: &impl Serialize) -> Result<(), UpstreamError> {
     Ok(())
 }
 
+/// Refuses an empty pattern in `only`, which would silently select no repository.
+pub fn check_patterns(only: &[String]) -> Result<(), UpstreamError> {
+    if only.iter().any(String::is_empty) {
+        return Err(UpstreamError::invalid("only", "an empty pattern matches no repository; give '*' for all"));
+    }
+    Ok(())
+}
+
 /// The origin of a token service.
 pub fn realm_origin(realm: Option<&str>) -> Option<String> {
     Some(Url::parse(realm?).ok()?.origin().ascii_serialization())

@@ -24,7 +24,9 @@ use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_content::services::ContentServices;
 use portolan_registry_remote::client::RemoteClient;
-use portolan_registry_remote::options::{RemoteRole, check_login, check_size, checked_connection, realm_origin};
+use portolan_registry_remote::options::{
+    RemoteRole, check_login, check_patterns, check_size, checked_connection, realm_origin,
+};
 use portolan_units::time::{DAY_MS, rfc3339};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -484,9 +486,7 @@ fn check_import(row: &UpstreamRow, ImportRequest { from, every_ms }: &ImportRequ
 
 fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {
     let connection = checked_connection(&wanted.url, &wanted.allow_hosts)?;
-    if wanted.only.iter().any(String::is_empty) {
-        return Err(UpstreamError::invalid("only", "an empty pattern matches no repository; give '*' for all"));
-    }
+    check_patterns(&wanted.only)?;
 
     let time = |field, value: Option<u64>, default| {
         Some(value.unwrap_or(default))
