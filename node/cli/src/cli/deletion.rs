@@ -4,7 +4,6 @@ use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, repo_prefix};
 use clap::{Args, Subcommand};
 use portolan_meta::limits::{GC_PAUSE_MS, LIFECYCLE_MS};
 use portolan_meta::tag_pattern::TagPattern;
-use portolan_registry::protections::check_minutes;
 use portolan_registry::{Lifetime, RepoPrefix, parse_rule};
 use portolan_units::{exact, parse};
 use std::path::PathBuf;
@@ -247,7 +246,6 @@ fn hold_length(text: &str) -> Result<Lifetime, String> {
         return Ok(Lifetime::Unlimited);
     }
 
-    check_minutes(text)?;
     let length = duration_up_to(LIFECYCLE_MS, text)?;
     if length.is_zero() {
         return Err("`portolan image release` ends a hold".to_owned());
@@ -266,15 +264,4 @@ fn duration_up_to(max_ms: u64, text: &str) -> Result<Duration, String> {
 
 fn globs(text: &str) -> Result<String, String> {
     TagPattern::parse(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Lifetime, hold_length};
-
-    #[test]
-    fn the_length_of_a_hold_needs_an_unambiguous_unit() {
-        assert!(hold_length("6m").is_err_and(|error| error.contains("minutes or months")));
-        assert_eq!(hold_length("6min"), Ok(Lifetime::Millis(360_000)));
-    }
 }

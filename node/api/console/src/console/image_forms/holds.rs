@@ -5,7 +5,7 @@ use crate::console::address::HOLD;
 use crate::console::call::PageCall;
 use crate::console::frame::ConsolePage;
 use crate::console::parts::{cut, field, form, hidden, section, submit, table};
-use crate::console::principals::forms::{FormOutcome, changed, duration, invalid, required, unknown_form};
+use crate::console::principals::forms::{FormOutcome, changed, duration, required, unknown_form};
 use crate::console::refusal::PageRefusal;
 use crate::console::repo_parts::ROWS;
 use crate::console::serve::PageResult;
@@ -13,7 +13,6 @@ use crate::console::times::time;
 use http::StatusCode;
 use maud::{Html, html};
 use portolan_api::endpoints::holds::{HOLD_IMAGES, LIST_HOLDS, RELEASE_IMAGE};
-use portolan_registry::protections::check_minutes;
 use portolan_registry::{ActiveHold, HoldRequest, HoldsReport};
 use std::sync::Arc;
 
@@ -36,10 +35,7 @@ pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
 async fn hold(call: &PageCall, image: &ShownImage) -> Result<Html, PageRefusal> {
     let for_ms = match call.entered("for") {
         "none" => Some(None),
-        text => {
-            check_minutes(text).map_err(|advice| invalid(format!("Ends after: {advice}")))?;
-            duration(call, "for", "Ends after")?.map(Some)
-        }
+        _ => duration(call, "for", "Ends after")?.map(Some),
     };
     let wanted = HoldRequest {
         name: required(call, "name", "Name")?.to_owned(),
