@@ -24,6 +24,9 @@ async fn a_copy_lists_no_folder() -> Result<()> {
         return Ok(());
     }
     let mut cluster = Cluster::start(Options { regions: vec!["eu", "us"], ..Options::patient() }).await?;
+    // With the default, the blobs would arrive as mirrors of their uploads instead of as copies.
+    cluster.command(0, &["repo", "set", "/", "--ack-regions", "1", "--ack-copies", "1"]).await?;
+
     let home = tool::Home::new()?;
     let log = home.path().join("listings.log");
     trace_calls(&mut cluster, 1, "getdents64", &log)?;

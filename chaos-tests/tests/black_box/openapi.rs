@@ -25,6 +25,9 @@ const SETTINGS: &str = r#"
 unexpected-methods = ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"]
 [checks.positive_data_acceptance]
 expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5xx"]
+# A failed condition is reported before an invalid body.
+[checks.negative_data_rejection]
+expected-statuses = ["400", "401", "403", "404", "405", "406", "409", "412", "415", "422", "428", "429", "5xx"]
 # A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
 [[operations]]
 include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|sites|stats)"
