@@ -117,7 +117,7 @@ serviceMonitor:
 
 # For regions in other Kubernetes clusters.
 peers:
-  # The peer addresses of one node in each region, over all clusters, and at least two. The list is the same everywhere.
+  # The peer addresses of one node in each region, over all clusters. The list is the same everywhere.
   seeds: []
   # Address at which the other clusters reach a pod, such as $(POD_NAME).eu.example.org:7000.
   address: ""

@@ -184,27 +184,12 @@ async fn containers_become_one_cluster_in_any_order_and_a_lost_volume_creates_no
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_seed_creates_no_cluster_on_an_empty_volume() -> Result<()> {
-    let root = tempfile::tempdir()?;
-    let secret = root.path().join("secret").display().to_string();
-    portolan(&["cluster", "secret", "--file", &secret]).await?.success_output()?;
-    let seeds = free_addresses(1)?;
-    let mut node = Container::new(root.path(), "eu1", "eu", &seeds[0], &seeds)?;
-
-    node.start()?;
-
-    node.wait_reason(&["waiting for a cluster", "peer.seeds lists only this node"]).await?;
-    assert!(!node.has_cluster());
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_another_secret_is_refused_until_it_has_a_join_token() -> Result<()> {
     let root = tempfile::tempdir()?;
     let secret = root.path().join("secret");
     portolan(&["cluster", "secret", "--file", &secret.display().to_string()]).await?.success_output()?;
     let seeds = free_addresses(1)?;
-    let mut first = Container::new(root.path(), "eu1", "eu", &seeds[0], &[])?;
+    let mut first = Container::new(root.path(), "eu1", "eu", &seeds[0], &seeds)?;
     first.start()?;
     first.wait_ready().await?;
 

@@ -48,7 +48,7 @@ annotations:
 
 {{/*
 The addresses at which new nodes look for their cluster, as JSON: the first pods of up to three regions, or of a single
-one. A single pod gets an empty list, because a node that is the only seed creates no cluster.
+one. One address would not be enough: its pod would create a second cluster if it lost its volume.
 */}}
 {{- define "portolan.seeds" -}}
 {{- $seeds := list }}
@@ -59,11 +59,7 @@ one. A single pod gets an empty list, because a node that is the only seed creat
 {{- $seeds = append $seeds (printf "%s-%d.%s.%s.svc:7000" $set . $set $.Release.Namespace) }}
 {{- end }}
 {{- end }}
-{{- if or .Values.peers.seeds (gt (len $seeds) 1) }}
 {{- .Values.peers.seeds | default (slice $seeds 0 (min 3 (len $seeds))) | toJson }}
-{{- else }}
-{{- "[]" }}
-{{- end }}
 {{- end }}
 
 {{/* The names of the registry in the certificates of the Portolan cluster, as JSON. A node adds its own names. */}}

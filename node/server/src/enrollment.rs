@@ -3,8 +3,7 @@
 //! itself, and waits as long as necessary: containers start in any order.
 //!
 //! A cluster must never be created beside one that exists, not even after the only node that may create it has lost its
-//! disk. So that node, the [`founder`], creates a cluster only if every other seed answers that it waits too. The only
-//! seed of a list has nobody to ask, and creates none.
+//! disk. So that node, the [`founder`], creates a cluster only if every other seed answers that it waits too.
 //!
 //! - `folder`: the files of a new node.
 //! - `create`: those of the first node of a cluster. `join`: those of a node that members have admitted.
@@ -324,13 +323,6 @@ fn obstacles(
     answers: &[(&str, io::Result<ProbedNode>)],
     failures: &[String],
 ) -> Vec<String> {
-    if !answers.is_empty() && answers.iter().all(|(seed, _)| *seed == advertise) {
-        return vec![format!(
-            "peer.seeds lists only this node, {advertise}, so no other node can tell it whether its cluster exists \
-             already; list the same two or three nodes on every node, or omit peer.seeds for a cluster of one node"
-        )];
-    }
-
     let failure_of =
         |seed: &str| failures.iter().find_map(|failure| failure.trim().strip_prefix(seed)).unwrap_or_default();
     let obstacle = |(seed, answer): &(&str, io::Result<ProbedNode>)| match answer {

@@ -110,7 +110,5 @@ pub(super) async fn check(kubernetes: &Kubernetes) -> Result<()> {
                regions[0].settings.public\\.plain_http=false";
     let objects = kubernetes.helm(&["template", "portolan", CHART, "--set", own]).await?;
     assert!(objects.contains("name: PORTOLAN_PUBLIC_PLAIN_HTTP\n              value: \"false\"\n"), "{objects}");
-    // As the only seed, a single pod would create no cluster.
-    assert!(objects.contains("name: PORTOLAN_PEER_SEEDS\n              value: \"[]\"\n"), "{objects}");
     kubernetes.helm(&["lint", "--strict", CHART]).await.map(drop)
 }

@@ -41,7 +41,7 @@ pub(crate) struct ClusterTable {
     pub(crate) members: Vec<MemberTable>,
     /// Whether the node creates a cluster if it starts with an empty data folder. If `peer.seeds` lists several nodes,
     /// only the node whose address is first in alphabetical order creates the cluster, and only while all other listed
-    /// nodes are also waiting for a cluster. A node that is the only entry of `peer.seeds` creates no cluster.
+    /// nodes are also waiting for a cluster.
     pub(crate) create: bool,
     /// Absolute path of a file that lets a node with an empty data folder join its cluster. The file contains either a
     /// join token, or the secret that all nodes of a new cluster share (`portolan cluster secret`).

@@ -21,7 +21,7 @@ fn config(folder: &Path, names: &str) -> NodeConfig {
         "[node]\nname = \"eu-1\"\ndata_dir = \"{folder}/data\"\n\
          [cluster]\ncreate = true\nsecret_file = \"{folder}/secret\"\n\
          [public]\ntls_names = {names}\n\
-         [peer]\nlisten = \"127.0.0.1:0\"\nadvertise = \"127.0.0.1:1\"\n\
+         [peer]\nlisten = \"127.0.0.1:0\"\nadvertise = \"127.0.0.1:1\"\nseeds = [\"127.0.0.1:1\"]\n\
          [ops]\nlisten = \"127.0.0.1:0\"\n"
     );
     NodeConfig::parse(&text, []).unwrap()
@@ -92,19 +92,6 @@ fn a_cluster_is_created_only_while_all_other_seeds_wait() {
         assert!(expected.is_none_or(|expected| found[0].starts_with(expected)), "{found:?}");
     }
     assert!(obstacles(own, "a:7000", &[], &[]).is_empty());
-}
-
-#[test]
-fn the_only_seed_creates_no_cluster() {
-    let own = KeyFingerprint([1; 32]);
-    let answer = || ("a:7000", Ok(ProbedNode { key: KeyFingerprint([1; 32]), is_waiting: true }));
-
-    for answers in [vec![answer()], vec![answer(), answer()]] {
-        let found = obstacles(own, "a:7000", &answers, &[]);
-
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].starts_with("peer.seeds lists only this node, a:7000"), "{found:?}");
-    }
 }
 
 #[test]
