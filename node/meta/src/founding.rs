@@ -121,7 +121,7 @@ fn folders_to_compare(
     Ok(folders)
 }
 
-/// Returns the record of the end of the log that a recovery keeps. It tells a returning member whether it has lost
+/// Returns the record of the end of the log that a recovery keeps. It shows a returning member whether it has lost
 /// entries.
 ///
 /// # Errors

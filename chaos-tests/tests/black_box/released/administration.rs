@@ -105,7 +105,7 @@ const COMMANDS: &[&str] = &[
     "group show TEAM-staff",
     "whoami",
 ];
-/// Options that `CHANGELOG.md` tells operators to add to these commands. The recordings name a command without them.
+/// Options that `CHANGELOG.md` asks operators to add to these commands. The recordings name a command without them.
 const UPGRADE_STEPS: [(&str, &str); 1] = [("image quarantine TEAM/prod/app:hotfix", "--prefix TEAM/prod/app")];
 const PROVIDER_SECRET: &str = "the secret of a recorded provider";
 

@@ -1,4 +1,4 @@
-//! Tells a client that `never-outside` forbids its mount.
+//! Reports to a client that `never-outside` forbids its mount.
 //!
 //! After any error status, crane and Docker upload the blob instead, which would take it out of its regions as well. So
 //! the mount gets the location of a session, and the request with the bytes gets the error. No node stores this

@@ -190,7 +190,7 @@ fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
     FIELDS.iter().find(is_both).map_or(Ok(()), |field| Err(UsageError::SetAndInherited(field.name())))
 }
 
-/// Refuses a time such as `6m`, unless the prefix has it already.
+/// Refuses a time such as `6m`, unless it is the stored value.
 fn check_restore_window(before: &LifecycleSettings, args: &RepoSetArgs) -> Result<(), UsageError> {
     match &args.lifecycle.restore {
         Some(window) if before.restore_ms != Some(milliseconds(window.length)) => check_minutes(&window.text)

@@ -85,7 +85,7 @@ pub(super) fn stored() -> Value {
     json!({ "stored": true })
 }
 
-/// A value that the file may only have if the cluster has it already.
+/// A value that the file may contain only if it is the stored value.
 #[derive(Clone)]
 pub(super) struct AmbiguousTime {
     pub(super) key: &'static str,

@@ -52,7 +52,7 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
     if level(site.view)? >= FLEETS {
         let mut records = listed.map(|listed| blob_records(&listed, recorded, &lost)).unwrap_or_default();
 
-        // While this site kept such a layer, its inventories omitted it. A new record tells its own sites about the layer.
+        // While this site kept such a layer, its inventories omitted it. A new record informs its own sites about the layer.
         records.extend(named.into_iter().map(|(blob, repos)| FollowChange::BarBlobs { repos, blobs: vec![blob] }));
         orders.extend(records.into_iter().map(HubOrder::Change));
     }
